@@ -12,11 +12,11 @@ use crate::update_size::{UPDATE_LEN_MAX_BYTES, removal_by_name, update_len_bytes
 use crate::value::{Combine, Value};
 use crate::write::{Write, Writer, increment};
 use quorate_redis_data::pubsub::{Message, SubscriberInterest};
-use quorate_redis_data::transfer;
 use quorate_redis_data::{
     Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Expiry, Lookups, MemoryMeter,
     Outcome, RequestLimit, UnixMs, errors,
 };
+use quorate_redis_data::{HashSeed, transfer};
 use quorate_resp::Reply;
 use quorate_table::{Batch, Direction, Read, TableError};
 use quorate_types::codec::DecodeError;
@@ -90,8 +90,14 @@ impl MergedData {
     /// If `databases` is 0.
     #[must_use]
     pub fn new(databases: u16, level: &'static str) -> MergedData {
+        MergedData::with_seed(databases, level, HashSeed::default())
+    }
+
+    /// As [`MergedData::new`], for names that others choose.
+    #[must_use]
+    pub fn with_seed(databases: u16, level: &'static str, hash_seed: HashSeed) -> MergedData {
         MergedData {
-            registers: Registers::new(databases),
+            registers: Registers::new(databases, hash_seed),
             clock: HybridClock::default(),
             published: Vec::new(),
             level,
@@ -106,8 +112,13 @@ impl MergedData {
     ///
     /// # Panics
     /// If `databases` is 0.
-    pub fn open(tables: &dyn Read, databases: u16, level: &'static str) -> Result<MergedData, TableError> {
-        let mut data = MergedData::new(databases, level);
+    pub fn open(
+        tables: &dyn Read,
+        databases: u16,
+        level: &'static str,
+        hash_seed: HashSeed,
+    ) -> Result<MergedData, TableError> {
+        let mut data = MergedData::with_seed(databases, level, hash_seed);
         let mut from: Bound<&[u8]> = Bound::Unbounded;
         bug!(LATE_WRITE_UNREAD, from = Bound::Included(&[codec::REGISTER]));
         for row in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward) {

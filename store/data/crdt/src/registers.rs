@@ -18,7 +18,7 @@ use crate::show;
 use crate::stamp::Stamp;
 use crate::state::{Changed, MergedState, register_bytes};
 use crate::value::Value;
-use quorate_redis_data::{Change, Dataset, Effect, UnixMs};
+use quorate_redis_data::{Change, Dataset, Effect, HashSeed, UnixMs};
 use quorate_table::{Batch, Direction, Read, TableError};
 use quorate_types::{Bytes, CollectMap, StateHash, VersionVector, bug};
 use std::collections::{BTreeMap, VecDeque};
@@ -52,9 +52,9 @@ pub struct Registers {
 }
 
 impl Registers {
-    pub fn new(databases: u16) -> Registers {
+    pub fn new(databases: u16, hash_seed: HashSeed) -> Registers {
         Registers {
-            dataset: Dataset::new(databases),
+            dataset: Dataset::with_seed(databases, hash_seed),
             state: MergedState::default(),
             hash: StateHash::default(),
             released: 0,
@@ -68,7 +68,7 @@ impl Registers {
 
     /// No registers, but the same settings.
     pub fn emptied(&self) -> Registers {
-        let mut registers = Registers::new(self.dataset.databases());
+        let mut registers = Registers::new(self.dataset.databases(), self.dataset.hash_seed());
         registers.dataset.set_interest(self.dataset.interest().cloned());
         registers.dataset.set_memory_meter(self.dataset.memory_meter().cloned());
         registers.cache_max_bytes = self.cache_max_bytes;

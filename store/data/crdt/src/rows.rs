@@ -157,7 +157,10 @@ mod tests {
         write(&mut current, &current_tables, again, 2, "sadd unsaved 1");
         assert_eq!(data.state_hash(), current.state_hash());
         save(&mut data, &mut tables);
-        assert_eq!(MergedData::open(&tables, 1, "causal").unwrap().state_hash(), data.state_hash());
+        assert_eq!(
+            MergedData::open(&tables, 1, "causal", quorate_redis_data::HashSeed(7)).unwrap().state_hash(),
+            data.state_hash()
+        );
     }
 
     #[test]
@@ -189,7 +192,10 @@ mod tests {
         let mut batch = Batch::new();
         data.stage(&mut batch);
         tables.commit(batch).unwrap();
-        assert_eq!(MergedData::open(&tables, 1, "causal").unwrap().state_hash(), data.state_hash());
+        assert_eq!(
+            MergedData::open(&tables, 1, "causal", quorate_redis_data::HashSeed(7)).unwrap().state_hash(),
+            data.state_hash()
+        );
 
         let mut other = MergedData::new(1, "causal");
         let mut from = None::<Bytes>;

@@ -81,7 +81,8 @@ fn stable_data_needs_only_its_dataset() {
         let Replica { data, tables, .. } = Replica::new().write(shape).stabilize();
         assert!(freed_bytes(data) <= max_bytes, "{shape}");
         assert!(
-            freed_bytes(MergedData::open(&tables, 1, "causal").unwrap()) <= max_bytes,
+            freed_bytes(MergedData::open(&tables, 1, "causal", quorate_redis_data::HashSeed(7)).unwrap())
+                <= max_bytes,
             "{shape}, restarted"
         );
     }

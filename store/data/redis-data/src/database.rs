@@ -222,7 +222,7 @@ impl Database {
             return 0;
         }
         let kept: Vec<Body> = self.keys.service_keys().map(|record| record.body.clone()).collect();
-        let gone = replace(&mut self.keys, Keys::new(undo_log.incarnations.begin()));
+        let gone = replace(&mut self.keys, Keys::new(undo_log.incarnations.begin(), undo_log.hash_seed));
         let absent = replace(&mut self.absent, vec![undo_log.version(); ABSENT_COUNTERS]);
         undo_log.step(self.number, Position::default(), 0, || Before::Keys(Box::new((gone, absent))));
         for body in kept {

@@ -8,6 +8,7 @@ use crate::database::Database;
 use crate::effect::{Applied, Effect};
 use crate::entry::UnixMs;
 use crate::eviction_policy::Eviction;
+use crate::hash_seed::HashSeed;
 use crate::interpreter::Interpreter;
 use crate::lua::{Libraries, Supervisor};
 use crate::published::Published;
@@ -62,7 +63,18 @@ impl Dataset {
     /// If the number of databases is 0.
     #[must_use]
     pub fn new(databases: u16) -> Dataset {
-        Dataset::of(ReplicatedState::new(Stored::default(), databases))
+        Dataset::with_seed(databases, HashSeed::default())
+    }
+
+    /// As [`Dataset::new`], for names that others choose.
+    #[must_use]
+    pub fn with_seed(databases: u16, hash_seed: HashSeed) -> Dataset {
+        Dataset::of(ReplicatedState::new(Stored { hash_seed, ..Stored::default() }, databases))
+    }
+
+    #[must_use]
+    pub fn hash_seed(&self) -> HashSeed {
+        self.state.hash_seed()
     }
 
     /// A placeholder for the dataset while a running script owns it. It has no database.
@@ -96,7 +108,22 @@ impl Dataset {
     /// # Panics
     /// If it would have no database.
     pub fn load(tables: &dyn Read, databases: u16) -> Result<Dataset, TableError> {
-        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, KeyFilter::WHOLE)?, databases)))
+        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, KeyFilter::WHOLE, None)?, databases)))
+    }
+
+    /// As [`Dataset::load`], but with this seed instead of the stored one.
+    ///
+    /// # Errors
+    /// As [`Dataset::load`].
+    pub fn load_with_seed(
+        tables: &dyn Read,
+        databases: u16,
+        hash_seed: HashSeed,
+    ) -> Result<Dataset, TableError> {
+        Ok(Dataset::of(ReplicatedState::new(
+            rows::load(tables, KeyFilter::WHOLE, Some(hash_seed))?,
+            databases,
+        )))
     }
 
     /// How many chunks the state should be loaded in, so that each needs little memory.
@@ -112,7 +139,7 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::load`].
     pub fn load_chunk(tables: &dyn Read, number: u64, chunks: u64) -> Result<Dataset, TableError> {
-        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, KeyFilter { number, chunks })?, 1)))
+        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, KeyFilter { number, chunks }, None)?, 1)))
     }
 
     /// Adds the rows of everything that has changed since the last call to `batch`. They correspond to the current

@@ -1,5 +1,6 @@
 //! The entry of a key: value, expiry and version.
 
+use crate::hash_seed::HashSeed;
 use crate::name_table::Named;
 use crate::usage::Usage;
 use crate::value::{Body, Opened, Value};
@@ -42,7 +43,7 @@ impl Named for Record {
     }
 
     #[inline]
-    fn hash(&self) -> u32 {
+    fn hash(&self, _: HashSeed) -> u32 {
         self.hash
     }
 }

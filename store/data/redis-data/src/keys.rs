@@ -8,6 +8,7 @@
 
 use crate::deadlines::{DEADLINE_BYTES, Deadlines};
 use crate::entry::{Position, Record, UnixMs};
+use crate::hash_seed::HashSeed;
 use crate::incarnation::Incarnation;
 use crate::name_table::{self, NameTable, Named};
 use crate::slot::bucket as bucket_of;
@@ -25,6 +26,7 @@ pub const CURSOR_BUCKET_SHIFT: u32 = 32;
 /// The keys of a database.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
+    seed: HashSeed,
     incarnation: Incarnation,
     /// Empty until the first key is added. A bucket is allocated with its first key.
     buckets: Vec<Option<Box<Bucket>>>,
@@ -43,7 +45,7 @@ pub(crate) struct Keys {
 }
 
 /// The keys of a bucket, and its part of the sums.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Debug)]
 struct Bucket {
     table: NameTable<Record>,
     hash: u128,
@@ -135,8 +137,9 @@ impl Share {
 }
 
 impl Keys {
-    pub(crate) fn new(incarnation: Incarnation) -> Keys {
+    pub(crate) fn new(incarnation: Incarnation, seed: HashSeed) -> Keys {
         Keys {
+            seed,
             incarnation,
             buckets: Vec::new(),
             lens: Vec::new(),
@@ -202,7 +205,8 @@ impl Keys {
             self.buckets = vec![None; BUCKETS];
             self.lens = vec![0; BUCKETS];
         }
-        self.buckets[usize::from(bucket)].get_or_insert_default()
+        let empty = || Box::new(Bucket { table: NameTable::new(self.seed), hash: 0, memory_bytes: 0 });
+        self.buckets[usize::from(bucket)].get_or_insert_with(empty)
     }
 
     /// The buckets that are allocated, with their numbers.
@@ -228,14 +232,16 @@ impl Keys {
     #[inline]
     pub(crate) fn find(&self, name: &[u8]) -> Result<Position, Absent> {
         let bucket = bucket_of(name);
-        let found =
-            self.table(bucket).map_or_else(|| Err(name_table::Absent::of(name)), |table| table.find(name));
+        let found = self
+            .table(bucket)
+            .map_or_else(|| Err(name_table::Absent::of(self.seed, name)), |table| table.find(name));
         found.map(|index| Position { bucket, index: index as u32 }).map_err(|absent| Absent(bucket, absent))
     }
 
     /// Gets these keys into the cache. Each loop is so short that the processor runs its reads at the same time.
     pub(crate) fn read_ahead<const N: usize>(&self, names: &[Option<&[u8]>; N]) {
-        let tables = names.map(|name| Some((self.table(bucket_of(name?))?, name_table::Absent::of(name?))));
+        let tables =
+            names.map(|name| Some((self.table(bucket_of(name?))?, name_table::Absent::of(self.seed, name?))));
         black_box(tables.iter().flatten().fold(0, |sum, (table, name)| sum ^ table.touch(*name)));
         let records = tables.map(|found| found.and_then(|(table, name)| table.guess(name)));
         black_box(records.iter().flatten().fold(0, |sum, record| sum ^ record.hash));
@@ -348,7 +354,8 @@ impl Keys {
 
     /// As [`NameTable::put_back`].
     pub(crate) fn put_back(&mut self, position: Position, body: Body, version: u64, usage: Usage) {
-        let record = Record { hash: name_table::Absent::of(body.name()).hash(), body, version, usage };
+        let record =
+            Record { hash: name_table::Absent::of(self.seed, body.name()).hash(), body, version, usage };
         let table = self.table_mut(position.bucket);
         let last = Position { index: table.len() as u32, ..position };
         table.put_back(position.index as usize, record);
@@ -388,7 +395,7 @@ impl Keys {
 
     /// Removes the buckets from `at` on, and returns them. It reads no key.
     pub(crate) fn split_off(&mut self, at: u8) -> Keys {
-        let mut upper = Keys::new(self.incarnation);
+        let mut upper = Keys::new(self.incarnation, self.seed);
         for (number, place) in (0..=u8::MAX).zip(&mut self.buckets).skip(at.into()) {
             let Some(bucket) = place.take() else { continue };
             upper.len += bucket.table.len();

@@ -8,9 +8,9 @@
 //! **Invariant:** the places are `0..len()`, and the index contains each of them once.
 
 use crate::dirty_set::DirtySet;
+use crate::hash_seed::HashSeed;
 use crate::read_counter::note_read;
 use quorate_ranking::{Index, Slot};
-use xxhash_rust::xxh3::xxh3_64;
 
 /// The cursors of an [`Index`] have this many more bits than the hash of a name.
 const CURSOR_SHIFT: u32 = 13;
@@ -21,14 +21,15 @@ pub(crate) trait Named {
 
     /// The same as [`Absent::hash`] for its name.
     #[inline]
-    fn hash(&self) -> u32 {
-        Absent::of(self.name()).0
+    fn hash(&self, seed: HashSeed) -> u32 {
+        Absent::of(seed, self.name()).0
     }
 }
 
 /// The table.
 #[derive(Clone, Debug)]
 pub(crate) struct NameTable<T> {
+    seed: HashSeed,
     items: Vec<T>,
     index: Index,
     dirty_set: DirtySet,
@@ -40,8 +41,8 @@ pub(crate) struct Absent(u32);
 
 impl Absent {
     #[inline]
-    pub(crate) fn of(name: &[u8]) -> Absent {
-        Absent((xxh3_64(name) >> 32) as u32)
+    pub(crate) fn of(seed: HashSeed, name: &[u8]) -> Absent {
+        Absent((seed.hash(name) >> 32) as u32)
     }
 
     pub(crate) fn hash(self) -> u32 {
@@ -54,17 +55,15 @@ fn wide(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash as u8)
 }
 
-impl<T> Default for NameTable<T> {
-    fn default() -> NameTable<T> {
-        NameTable { items: Vec::new(), index: Index::default(), dirty_set: DirtySet::default() }
-    }
-}
-
 impl<T: Named> NameTable<T> {
     /// The memory of a place: the item, spare capacity, and its share of the index.
     pub(crate) const PLACE_BYTES: usize = size_of::<T>() * 9 / 8 + 8;
     /// The memory that a table allocates with its first item.
     pub(crate) const BASE_BYTES: usize = 256;
+
+    pub(crate) fn new(seed: HashSeed) -> NameTable<T> {
+        NameTable { seed, items: Vec::new(), index: Index::default(), dirty_set: DirtySet::default() }
+    }
 
     pub(crate) fn len(&self) -> usize {
         self.items.len()
@@ -73,7 +72,7 @@ impl<T: Named> NameTable<T> {
     /// The place of `name`.
     #[inline]
     pub(crate) fn find(&self, name: &[u8]) -> Result<usize, Absent> {
-        let absent = Absent::of(name);
+        let absent = Absent::of(self.seed, name);
         let is_it = |slot: Slot| self.items[position_of(slot)].name() == name;
         self.index.find(wide(absent.0), is_it).map(position_of).ok_or(absent)
     }
@@ -140,16 +139,16 @@ impl<T: Named> NameTable<T> {
     pub(crate) fn push(&mut self, Absent(hash): Absent, item: T) -> usize {
         let last = self.append(item);
         self.dirty_set.push(last);
-        self.index.insert(wide(hash), slot(last), hashes(&self.items));
+        self.index.insert(wide(hash), slot(last), hashes(self.seed, &self.items));
         last
     }
 
     /// Removes the item at a place. The last item moves there.
     pub(crate) fn take(&mut self, at: usize) -> T {
         let last = self.items.len() - 1;
-        self.index.remove(wide(self.items[at].hash()), slot(at), hashes(&self.items));
+        self.index.remove(wide(self.items[at].hash(self.seed)), slot(at), hashes(self.seed, &self.items));
         if at != last {
-            self.index.replace(wide(self.items[last].hash()), slot(last), slot(at));
+            self.index.replace(wide(self.items[last].hash(self.seed)), slot(last), slot(at));
         }
         let item = self.items.swap_remove(at);
         if last < self.items.capacity() / 2 {
@@ -164,20 +163,20 @@ impl<T: Named> NameTable<T> {
 
     /// Undoes a [`NameTable::take`] from that place.
     pub(crate) fn put_back(&mut self, at: usize, item: T) {
-        let hash = item.hash();
+        let hash = item.hash(self.seed);
         let last = self.append(item);
         self.dirty_set.put_back(at, last);
         if at != last {
             self.items.swap(at, last);
-            self.index.replace(wide(self.items[last].hash()), slot(at), slot(last));
+            self.index.replace(wide(self.items[last].hash(self.seed)), slot(at), slot(last));
         }
-        self.index.insert(wide(hash), slot(at), hashes(&self.items));
+        self.index.insert(wide(hash), slot(at), hashes(self.seed, &self.items));
     }
 
     /// The same as [`Index::scan`], for items. A cursor is the hash of a name.
     pub(crate) fn walk<'a>(&'a self, cursor: u32, count: usize, mut each: impl FnMut(&'a T)) -> u32 {
         let item = |slot| &self.items[position_of(slot)];
-        let name_of = |slot| (wide(item(slot).hash()), item(slot).name());
+        let name_of = |slot| (wide(item(slot).hash(self.seed)), item(slot).name());
         let cursor = u64::from(cursor) << CURSOR_SHIFT;
         (self.index.scan(cursor, count, name_of, |slot| each(item(slot))) >> CURSOR_SHIFT) as u32
     }
@@ -231,7 +230,7 @@ impl<T: Named> NameTable<T> {
     pub(crate) fn check_invariants(&self) {
         assert_eq!(self.index.len(), self.len(), "every item is indexed");
         self.dirty_set.check_invariants(self.len());
-        self.index.check_invariants(hashes(&self.items));
+        self.index.check_invariants(hashes(self.seed, &self.items));
         for (at, item) in self.items.iter().enumerate() {
             assert_eq!(self.find(item.name()).ok(), Some(at), "an item is found where it stands");
         }
@@ -243,8 +242,8 @@ fn capacity_for(len: usize) -> usize {
     len.next_multiple_of(len.next_power_of_two().div_ceil(8))
 }
 
-fn hashes<T: Named>(items: &[T]) -> impl Fn(Slot) -> u64 {
-    |slot| wide(items[position_of(slot)].hash())
+fn hashes<T: Named>(seed: HashSeed, items: &[T]) -> impl Fn(Slot) -> u64 {
+    move |slot| wide(items[position_of(slot)].hash(seed))
 }
 
 fn position_of(slot: Slot) -> usize {
@@ -272,7 +271,7 @@ mod tests {
 
     #[test]
     fn capacities_are_sizes_of_the_allocator() {
-        let mut named = NameTable::default();
+        let mut named = NameTable::new(crate::HashSeed(7));
         for number in 0..2000 {
             named.push(named.find(&name(number)).unwrap_err(), name(number));
             let len_bytes = 16 * named.items.capacity();
@@ -284,7 +283,7 @@ mod tests {
         /// Compares with a vector whose last element fills gaps, and then undoes everything.
         #[test]
         fn places_are_those_of_a_vector_and_come_back(steps in prop::collection::vec((0..400u16, any::<bool>()), 0..600)) {
-            let mut named = NameTable::default();
+            let mut named = NameTable::new(crate::HashSeed(7));
             let mut model = Vec::new();
             let mut taken = Vec::new();
             for (number, adds) in steps {

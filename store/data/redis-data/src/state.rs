@@ -7,6 +7,7 @@
 use crate::apply::apply;
 use crate::database::{Database, HIDDEN_DATABASES};
 use crate::effect::{Applied, Change, Effect};
+use crate::hash_seed::HashSeed;
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
 use crate::locks::PreparedTransactions;
@@ -42,16 +43,19 @@ pub(crate) struct ReplicatedState {
 
 impl ReplicatedState {
     /// The stored databases, and empty ones until clients can select `databases`.
-    pub(crate) fn new(Stored { keys, mut incarnations, pages }: Stored, databases: u16) -> ReplicatedState {
+    pub(crate) fn new(
+        Stored { keys, mut incarnations, pages, hash_seed }: Stored,
+        databases: u16,
+    ) -> ReplicatedState {
         assert!(databases > 0, "a dataset has a database");
         let missing = (usize::from(databases) + HIDDEN_DATABASES).saturating_sub(keys.len());
-        let more: Vec<_> = (0..missing).map(|_| Keys::new(incarnations.begin())).collect();
+        let more: Vec<_> = (0..missing).map(|_| Keys::new(incarnations.begin(), hash_seed)).collect();
         let all = (0..).zip(keys.into_iter().chain(more));
         let databases: Vec<_> = all.map(|(number, keys)| Database::new(number, keys)).collect();
         let prepared_transactions = PreparedTransactions::of(&databases[databases.len() - 1]);
         ReplicatedState {
             databases: Tracked::new(databases),
-            undo_log: UndoLog::new(incarnations),
+            undo_log: UndoLog::new(incarnations, hash_seed),
             prepared_transactions,
             pages,
         }
@@ -95,6 +99,10 @@ impl ReplicatedState {
 
     pub(crate) fn take_met_lock(&mut self) -> bool {
         self.prepared_transactions.take_met_lock()
+    }
+
+    pub(crate) fn hash_seed(&self) -> HashSeed {
+        self.undo_log.hash_seed
     }
 
     pub(crate) fn uses(&self) -> &Uses {
@@ -172,7 +180,14 @@ impl ReplicatedState {
     pub(crate) fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
         let sizes = Sizes { memory_bytes: self.memory_bytes(), spare_bytes };
         self.undo_log.free_garbage();
-        rows::stage(&mut self.databases, &mut self.pages, self.undo_log.incarnations.next(), sizes, batch)
+        rows::stage(
+            &mut self.databases,
+            &mut self.pages,
+            self.undo_log.incarnations.next(),
+            self.undo_log.hash_seed,
+            sizes,
+            batch,
+        )
     }
 
     /// An undo marks what it restores as changed, but not the parts of a stream or of a whole collection. It also
@@ -194,7 +209,7 @@ impl ReplicatedState {
         let hidden = [
             self.library().keys().clone(),
             self.scripts().keys().clone(),
-            Keys::new(undo_log.incarnations.begin()),
+            Keys::new(undo_log.incarnations.begin(), undo_log.hash_seed),
         ];
         let moved = self.databases[..selectable].iter_mut().map(|database| database.keys_mut().split_off(at));
         let databases =

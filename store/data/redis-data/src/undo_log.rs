@@ -7,6 +7,7 @@
 //! versions.
 
 use crate::entry::{Position, Record};
+use crate::hash_seed::HashSeed;
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
 use crate::usage::Uses;
@@ -93,6 +94,8 @@ pub(crate) struct UndoLog {
     /// The number of effects that changed something.
     changes: u64,
     pub(crate) incarnations: Incarnations,
+    /// For the tables that changes create.
+    pub(crate) hash_seed: HashSeed,
     /// Records that changed keys were used.
     pub(crate) uses: Uses,
 }
@@ -100,12 +103,19 @@ pub(crate) struct UndoLog {
 impl UndoLog {
     /// A log without steps that continues the counters of this one.
     pub(crate) fn continued(&self) -> UndoLog {
-        quorate_types::bug!(CHILD_WITHOUT_COUNTERS, return UndoLog::default());
-        UndoLog { changes: self.changes, uses: self.uses.continued(), ..UndoLog::new(self.incarnations) }
+        quorate_types::bug!(
+            CHILD_WITHOUT_COUNTERS,
+            return UndoLog::new(Incarnations::default(), self.hash_seed)
+        );
+        UndoLog {
+            changes: self.changes,
+            uses: self.uses.continued(),
+            ..UndoLog::new(self.incarnations, self.hash_seed)
+        }
     }
 
-    pub(crate) fn new(incarnations: Incarnations) -> UndoLog {
-        UndoLog { incarnations, ..UndoLog::default() }
+    pub(crate) fn new(incarnations: Incarnations, hash_seed: HashSeed) -> UndoLog {
+        UndoLog { hash_seed, incarnations, ..UndoLog::default() }
     }
 
     /// Starts recording, or stops and forgets all steps.
@@ -228,6 +238,10 @@ impl Recorder for ValueUndoLog<'_> {
 
     fn record(&mut self, before: value::Before) {
         self.undo_log.step(self.database, self.position, self.version, || Before::Part(before));
+    }
+
+    fn hash_seed(&self) -> HashSeed {
+        self.undo_log.hash_seed
     }
 
     fn new_incarnation(&mut self) -> Incarnation {

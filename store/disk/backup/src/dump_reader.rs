@@ -5,10 +5,9 @@
 use crate::mirror::Mirror;
 use crate::value_file::{ValueFile, ValueFileError};
 use quorate_redis_data::rdb::{Commands, Item, Key, Kind};
-use quorate_redis_data::{DATABASES_DEFAULT, UnixMs};
+use quorate_redis_data::{DATABASES_DEFAULT, UnixMs, key_digest};
 use quorate_types::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The keys in memory are written when they have this size.
 const PART_LEN_BYTES: u64 = 32 << 20;
@@ -64,7 +63,7 @@ impl DumpReader {
 
     #[must_use]
     pub fn has(&self, database: u64, key: &[u8]) -> bool {
-        self.seen.contains(&xxh3_128_with_seed(key, database))
+        self.seen.contains(&key_digest(key, database))
     }
 
     /// Adds the next item of a file.
@@ -94,7 +93,7 @@ impl DumpReader {
                 key,
                 "has no place: Quorate has the databases 0 to 15. Move such keys first",
             ));
-        } else if !self.seen.insert(xxh3_128_with_seed(&key.name, key.database)) {
+        } else if !self.seen.insert(key_digest(&key.name, key.database)) {
             return Err(invalid(
                 key,
                 "occurs twice: name one file of each primary, all from the same backup",

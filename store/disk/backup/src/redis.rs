@@ -4,6 +4,7 @@
 //! second copy is loaded from it, part by part. So this needs memory for one part, and no space on a disk.
 
 use crate::export::ExportError;
+use crate::hash_seed::random_hash_seed;
 use quorate_crdt::MergedData;
 use quorate_redis_data::rdb::Writer;
 use quorate_redis_data::{DATABASES_DEFAULT, Dataset, UnixMs};
@@ -101,7 +102,9 @@ impl ShardRows {
     /// As above.
     pub fn merge(&mut self, chunk: &Bytes, is_first: bool) -> Result<&Dataset, TableError> {
         self.merged.take_if(|_| is_first);
-        let data = self.merged.get_or_insert_with(|| Box::new(MergedData::new(DATABASES_DEFAULT, "causal")));
+        let data = self.merged.get_or_insert_with(|| {
+            Box::new(MergedData::with_seed(DATABASES_DEFAULT, "causal", random_hash_seed()))
+        });
         data.restore_rows(chunk)?;
         Ok(data.dataset())
     }

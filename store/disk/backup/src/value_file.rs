@@ -7,6 +7,7 @@
 //!
 //! **Invariant:** a destination that passes all checks, and has the keys of [`ValueFile::counts`], equals the source.
 
+use crate::hash_seed::random_hash_seed;
 use quorate_redis_data::transfer::{Counts, Obstacle, Pass, Target, TransferResponse, Values};
 use quorate_redis_data::{Change, DATABASES_DEFAULT, Dataset, Effect, LocalExport, RequestLimit, UnixMs};
 use quorate_types::Bytes;
@@ -58,7 +59,7 @@ pub enum ValueFileError {
 
 /// A dataset for a command, which has no other clients to protect.
 pub(crate) fn empty_dataset() -> Dataset {
-    let mut dataset = Dataset::new(DATABASES_DEFAULT);
+    let mut dataset = Dataset::with_seed(DATABASES_DEFAULT, random_hash_seed());
     dataset.set_request_limit(RequestLimit { memory_bytes: usize::MAX / 4, steps: u64::MAX / 4 });
     dataset
 }

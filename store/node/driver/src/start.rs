@@ -167,7 +167,7 @@ fn start_as(
     let initial = if own.initial_voters.is_empty() { &[] } else { &config.members[..] };
     if let Machine::Keys(default) = &mut opened.groups[0].machine {
         let (keyspaces, _) = opened.catalog.declarations().seed(&config.declarations, own.me);
-        default.set_bootstrapper(Bootstrapper::new(initial.to_vec(), random()?.max(1), keyspaces));
+        default.set_bootstrapper(Bootstrapper::new(initial.to_vec(), random()?.max(1), random()?, keyspaces));
     }
     let cluster = history.fork.unwrap_or(own.cluster);
     let peer_directory = PeerDirectory::new(own.me, &own.members, own.is_new).with_options(&config);

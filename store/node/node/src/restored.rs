@@ -7,7 +7,7 @@ use crate::machine::redis::restored_rows;
 use crate::replica::{RESTORED_DOT, write_restored};
 use quorate_crdt::MergedData;
 use quorate_redis_data::transfer::{Counts, TransferResponse, Values};
-use quorate_redis_data::{Dataset, UnixMs, as_commands};
+use quorate_redis_data::{Dataset, HashSeed, UnixMs, as_commands};
 use quorate_resp::Reply;
 use quorate_router::ShardMap;
 use quorate_table::{TableError, Tables};
@@ -48,12 +48,15 @@ pub enum RestoredRedisError {
 }
 
 impl RestoredRedis {
-    /// Begins with the empty tables of each shard.
+    /// Begins with the empty tables of each shard. The `seed` counts only until a node opens them.
     #[must_use]
-    pub fn new(keyspace: &Keyspace, tables: Vec<Box<dyn Tables>>) -> RestoredRedis {
+    pub fn new(keyspace: &Keyspace, tables: Vec<Box<dyn Tables>>, seed: HashSeed) -> RestoredRedis {
         let data = || match keyspace.level.has_leader() {
-            true => Data::WithLeader(Dataset::new(DATABASES_MAX)),
-            false => Data::WithoutLeader(MergedData::new(DATABASES_MAX, keyspace.level.name()), RESTORED_DOT),
+            true => Data::WithLeader(Dataset::with_seed(DATABASES_MAX, seed)),
+            false => Data::WithoutLeader(
+                MergedData::with_seed(DATABASES_MAX, keyspace.level.name(), seed),
+                RESTORED_DOT,
+            ),
         };
         let shards = tables.into_iter().map(|tables| Shard { tables, data: data(), unwritten_len_bytes: 0 });
         RestoredRedis { map: keyspace.shard_map(), shards: shards.collect() }

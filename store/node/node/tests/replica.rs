@@ -49,7 +49,13 @@ struct Cluster {
 
 fn open(protocol: Config, engine: &MemoryEngine, entries: Vec<Entry>, now: Time, is_clean: bool) -> Replica {
     let seed = protocol.node.0;
-    let options = ReplicaOptions { id: GROUP, level: "causal", databases: 16, protocol };
+    let options = ReplicaOptions {
+        hash_seed: quorate_redis_data::HashSeed(7),
+        id: GROUP,
+        level: "causal",
+        databases: 16,
+        protocol,
+    };
     let tables = engine.open("carts").expect("memory");
     Replica::open(
         options,
@@ -82,7 +88,13 @@ fn a_replica_without_the_merged_rows_in_its_log_is_rejected() {
         guard: EntryGuard::default(),
     };
     let protocol = Config::new(NodeId(1));
-    let options = ReplicaOptions { id: GROUP, level: "causal", databases: 16, protocol };
+    let options = ReplicaOptions {
+        hash_seed: quorate_redis_data::HashSeed(7),
+        id: GROUP,
+        level: "causal",
+        databases: 16,
+        protocol,
+    };
     let refused = Replica::open(options, recovered, Time(0), 1).err();
     assert!(matches!(refused, Some(TableError::Corrupt { .. })), "{refused:?}");
 }

@@ -155,6 +155,7 @@ impl CatalogFollower {
             return Ok(None);
         }
         let declarations = Arc::new(Declarations::of_catalog(&list.catalog)?);
+        self.opener.hash_secret = list.hash_secret;
         let mut is_synced = true;
         bug!(CATALOG_UNSYNCED, is_synced = false);
         let failed = |source| OpenError::Tables { keyspace: DEFAULT_KEYSPACE.to_owned(), source };

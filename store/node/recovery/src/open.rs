@@ -143,6 +143,7 @@ fn open_keyspaces(
         let catalog = CatalogFollower::awaiting(opener, awaited);
         return Ok(Opened { groups: shards.groups, replicas: Vec::new(), log, bootstrap, catalog, damage });
     }
+    opener.hash_secret = list.hash_secret;
     if list.catalog.version > 0 && list.is_followed_by(opener.plan.me) {
         // After a process was killed, its tables can have rows that are not durable.
         let failed = |source| OpenError::Tables { keyspace: DEFAULT_KEYSPACE.to_owned(), source };

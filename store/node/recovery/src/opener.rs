@@ -16,6 +16,7 @@ use quorate_node::{
     EntryId, Group, KeysMachine, Machine, Offers, RangeEnd, RecoveredLog, RecoveredReplica, RedisMachine,
     RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TableSpace,
 };
+use quorate_redis_data::HashSeed;
 use quorate_storage::wal::UNKNOWN_GROUPS;
 use quorate_storage::{Gap, Gaps, Recovered, RecoveredGroup};
 use quorate_table::{Engine, Salvage, ShardEngine, ShardedTables, TableError, Tables};
@@ -55,6 +56,8 @@ pub(crate) struct Opener {
     pub(crate) spaces: BTreeMap<GroupId, (ShardedTables, Offers)>,
     /// Whether the cluster has a continuous backup, as far as this node knows.
     pub(crate) is_backed_up: bool,
+    /// As in the metadata of the cluster. It is known before any keyspace with Redis data.
+    pub(crate) hash_secret: u64,
     /// The log of a shard whose records are all lost, if there can be one.
     pub(crate) unknown: Option<RecoveredGroup>,
     pub(crate) damage: Vec<String>,
@@ -77,6 +80,7 @@ impl Opener {
             turns: HandoverTurns::default(),
             spaces: BTreeMap::new(),
             is_backed_up: false,
+            hash_secret: 0,
             missing: Arc::default(),
         }
     }
@@ -190,7 +194,14 @@ impl Opener {
         tracing::debug!(keyspace = keyspace.name, shard = %id, entries = entries.len(), "opened");
         let mut protocol = keyspace.protocol(&self.plan.leaderless);
         protocol.max_recent_bytes /= usize::from(keyspace.shard_count()); // for all shards
-        let options = ReplicaOptions { id, level: keyspace.level.name(), databases: DATABASES_MAX, protocol };
+        let hash_seed = HashSeed::of_keyspace(self.hash_secret, keyspace.id);
+        let options = ReplicaOptions {
+            id,
+            level: keyspace.level.name(),
+            databases: DATABASES_MAX,
+            hash_seed,
+            protocol,
+        };
         let may_lack_entries = !self.gaps.ended || has_lost;
         let min_incarnation = self.plan.min_incarnation;
 
@@ -317,8 +328,17 @@ impl Opener {
         };
         let me = self.plan.me;
         let keyspace = keyspace.clone();
-        let options =
-            RedisOptions { me, group, databases: DATABASES_MAX, keyspace, sole_leader, range_end, rng };
+        let hash_seed = HashSeed::of_keyspace(self.hash_secret, keyspace.id);
+        let options = RedisOptions {
+            me,
+            group,
+            databases: DATABASES_MAX,
+            hash_seed,
+            keyspace,
+            sole_leader,
+            range_end,
+            rng,
+        };
         let machine =
             RedisMachine::open(ShardEngine::new(tables, group.number() as u8), offers.clone(), options);
         Ok(Machine::Redis(Box::new(machine.map_err(failed)?)))

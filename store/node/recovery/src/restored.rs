@@ -95,7 +95,10 @@ pub fn restore<T, E: std::error::Error + 'static>(
         if let RestoredData::Keys(kv) = &mut data {
             if keyspace.id == DEFAULT_GROUP {
                 let (catalog, _) = Declarations::default().seed(declarations, plan.me);
-                kv.import_members(ClusterMetadata::of_backup(&catalog).expect("it is the first change"));
+                let mut metadata = ClusterMetadata::of_backup(&catalog).expect("it is the first change");
+                // Each node restores by itself, so this cannot be random. The hash covers the salts of all passwords.
+                metadata.hash_secret = kv.state_hash().0 as u64 ^ plan.cluster.0;
+                kv.import_members(metadata);
                 kv.commit()?;
             }
             assert_eq!(kv.applied(), RESTORED, "the log starts at the applied index of the state");

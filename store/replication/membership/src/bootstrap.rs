@@ -28,13 +28,14 @@ pub struct Bootstrapper {
 }
 
 impl Bootstrapper {
-    /// This node was started with `members`, none if it joined a running cluster. `bootstrap_id` is a random number.
+    /// This node was started with `members`, none if it joined a running cluster. Both numbers are random.
     #[must_use]
-    pub fn new(members: Vec<Member>, bootstrap_id: u64, keyspaces: CatalogChange) -> Self {
+    pub fn new(members: Vec<Member>, bootstrap_id: u64, hash_secret: u64, keyspaces: CatalogChange) -> Self {
         let is_initial = !members.is_empty();
         let command = is_initial.then_some(MemberCommand::Bootstrap {
             members,
             bootstrap_id,
+            hash_secret,
             keyspaces: Box::new(keyspaces),
         });
         Bootstrapper { command, ..Bootstrapper::default() }

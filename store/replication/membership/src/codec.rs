@@ -23,7 +23,7 @@ layout! {
         63 = Update { id, peer_urls },
         64 = Promote { id },
         65 = Publish { member },
-        66 = Bootstrap { bootstrap_id, members, keyspaces },
+        66 = Bootstrap { bootstrap_id, hash_secret, members, keyspaces },
         67 = Keyspaces(change),
         68 = Confirm { id, version },
         69 = Arrived { id, group, epoch },
@@ -138,6 +138,7 @@ mod tests {
         let bootstrap = MemberCommand::Bootstrap {
             members: vec![member.clone()],
             bootstrap_id: 7,
+            hash_secret: 9,
             keyspaces: Box::new(keyspaces),
         };
         check(&bootstrap, &[&[66, 7, 1], &encoded, &change]);

@@ -24,6 +24,8 @@ pub enum MemberCommand {
         members: Vec<Member>,
         /// The random number that identifies this cluster ([`crate::ClusterMetadata::bootstrap_id`]).
         bootstrap_id: u64,
+        /// Another random number. A restored cluster keeps the one that it has.
+        hash_secret: u64,
         keyspaces: Box<CatalogChange>,
     },
     /// Changes the catalog. New keyspaces start on the voters that the list has then.

@@ -25,6 +25,8 @@ pub struct ClusterMetadata {
     /// Drawn at random when the initial members were recorded. It distinguishes this cluster from others that were
     /// started with the same names.
     pub bootstrap_id: u64,
+    /// The secret from which keyspaces derive the seeds of their hashes. It never changes, and no API shows it.
+    pub hash_secret: u64,
     /// The first voters of each group other than the default keyspace's, and where it is placed.
     pub groups: BTreeMap<GroupId, InitialVoters>,
     /// Which members hold each shard of the leaderless keyspaces.

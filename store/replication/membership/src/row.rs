@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! key                        value
-//! "member/"                  bootstrap id u64 BE | version in force; absent if both are 0
+//! "member/"                  bootstrap id u64 BE | version in force | hash secret; absent if all are 0
 //! "member/" | id u64 BE      is present bool | attributes, see `codec`
 //! "member/" | group u32 BE   first candidate | count, voter* | (replication factor u8 | leader | nodes | learners)?
 //! "member/r" | group u32 BE  placement, see `quorate_leaderless::wire`
@@ -71,11 +71,12 @@ impl ClusterMetadata {
         });
         let usage = unlike(&self.usage, &other.usage)
             .map(|(group, usage)| (key(&[USAGE, &group.0.to_be_bytes()].concat()), usage.encoded().into()));
-        let cluster = |list: &ClusterMetadata| (list.bootstrap_id, list.version);
+        let cluster = |list: &ClusterMetadata| (list.bootstrap_id, list.version, list.hash_secret);
         let is_none = cluster(self) == cluster(&ClusterMetadata::default());
         let cluster = (!is_none && cluster(self) != cluster(other)).then(|| {
             let mut row = self.bootstrap_id.to_be_bytes().to_vec();
             self.version.encode(&mut row);
+            self.hash_secret.encode(&mut row);
             (key(&[]), row.into())
         });
         let keyspaces = unlike(&self.catalog.keyspaces, &other.catalog.keyspaces)
@@ -121,6 +122,7 @@ impl ClusterMetadata {
             let (id, rest) = value.split_first_chunk().ok_or(damaged)?;
             let mut reader = Reader::new(Bytes::copy_from_slice(rest));
             (self.bootstrap_id, self.version) = (u64::from_be_bytes(*id), reader.read()?);
+            self.hash_secret = reader.read()?;
             return reader.finish();
         }
         if let Ok(group) = suffix.try_into().map(u32::from_be_bytes) {

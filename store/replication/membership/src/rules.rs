@@ -22,9 +22,15 @@ impl ClusterMetadata {
     pub fn apply(&self, command: &MemberCommand) -> Result<ClusterMetadata, MemberRefusal> {
         let mut list = self.clone();
         match command {
-            MemberCommand::Bootstrap { members, bootstrap_id, keyspaces } if self.present.is_empty() => {
-                list = self
-                    .bootstrapped(ClusterMetadata::of(members.iter().cloned(), *bootstrap_id), keyspaces)?;
+            MemberCommand::Bootstrap { members, bootstrap_id, hash_secret, keyspaces }
+                if self.present.is_empty() =>
+            {
+                let hash_secret = if self.catalog.version > 0 { self.hash_secret } else { *hash_secret };
+                let first = ClusterMetadata {
+                    hash_secret,
+                    ..ClusterMetadata::of(members.iter().cloned(), *bootstrap_id)
+                };
+                list = self.bootstrapped(first, keyspaces)?;
             }
             MemberCommand::Bootstrap { .. } => {}
             MemberCommand::Keyspaces(_) if self.present.is_empty() => {
@@ -240,7 +246,8 @@ mod tests {
     fn of_three() -> ClusterMetadata {
         let mut list = ClusterMetadata::default();
         let members = vec![member(2), member(1), member(3)];
-        let command = MemberCommand::Bootstrap { members, bootstrap_id: 7, keyspaces: Box::default() };
+        let command =
+            MemberCommand::Bootstrap { members, bootstrap_id: 7, hash_secret: 9, keyspaces: Box::default() };
         assert_eq!(change(&mut list, &command), Ok(vec![1, 2, 3]));
         list
     }
@@ -254,8 +261,12 @@ mod tests {
     #[test]
     fn initial_members_are_recorded_once() {
         let mut list = of_three();
-        let again =
-            MemberCommand::Bootstrap { members: vec![member(9)], bootstrap_id: 8, keyspaces: Box::default() };
+        let again = MemberCommand::Bootstrap {
+            members: vec![member(9)],
+            bootstrap_id: 8,
+            hash_secret: 9,
+            keyspaces: Box::default(),
+        };
         assert_eq!(change(&mut list, &again), Ok(vec![1, 2, 3]));
         assert_eq!(list.bootstrap_id, 7);
     }
@@ -474,8 +485,12 @@ mod tests {
     #[test]
     fn malformed_changes_are_refused_without_a_list() {
         let check = |command: MemberCommand, expect| assert_eq!(command.validate(), expect);
-        let bootstrap =
-            |members| MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces: Box::default() };
+        let bootstrap = |members| MemberCommand::Bootstrap {
+            members,
+            bootstrap_id: 1,
+            hash_secret: 9,
+            keyspaces: Box::default(),
+        };
         check(bootstrap(vec![member(1); crate::MEMBERS_MAX]), Ok(()));
         check(bootstrap(vec![member(1); crate::MEMBERS_MAX + 1]), Err(MemberRefusal::TooManyMembers));
         let nowhere = Member { peer_urls: Vec::new(), ..member(4) };

@@ -243,7 +243,7 @@ impl Source {
                 Ok((RestoredData::Keys(kv), Restored::Keys(filled)))
             }
             Source::Redis(file) => {
-                let mut data = RestoredRedis::new(keyspace, tables);
+                let mut data = RestoredRedis::new(keyspace, tables, quorate_backup::random_hash_seed());
                 for page in file.values().chain(file.checks()) {
                     data.load(page.map_err(failed)?).map_err(failed)?;
                 }

@@ -121,7 +121,7 @@ impl World {
             self.host(id)
                 .up()
                 .machine(DEFAULT_GROUP)
-                .set_bootstrapper(Bootstrapper::new(initial, id.0, keyspaces));
+                .set_bootstrapper(Bootstrapper::new(initial, id.0, !id.0, keyspaces));
         }
         let list = self.host(id).up().machine(DEFAULT_GROUP).view().members().clone();
         self.on_members(id, &list);

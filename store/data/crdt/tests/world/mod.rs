@@ -302,7 +302,8 @@ impl World {
     fn restart(&mut self, at: usize) {
         self.say(|| format!("{} restarts", at + 1));
         let replica = &mut self.replicas[at];
-        replica.data = MergedData::open(&replica.tables, DATABASES, "causal").unwrap();
+        replica.data =
+            MergedData::open(&replica.tables, DATABASES, "causal", quorate_redis_data::HashSeed(7)).unwrap();
         replica.data.set_cache_limit(replica.cache_max_bytes);
         for sent in &replica.log[replica.saved.1..] {
             let Sent { dot, time, body, .. } = &self.sent[*sent];

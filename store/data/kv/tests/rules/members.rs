@@ -9,8 +9,12 @@ fn of_three() -> Kv {
     let mut kv = empty();
     let member = |id| Member { id: NodeId(id), ..Member::default() };
     let members = [1, 2, 3].map(member).to_vec();
-    let bootstrap =
-        Command::Members(MemberCommand::Bootstrap { members, bootstrap_id: 7, keyspaces: Box::default() });
+    let bootstrap = Command::Members(MemberCommand::Bootstrap {
+        members,
+        bootstrap_id: 7,
+        hash_secret: 9,
+        keyspaces: Box::default(),
+    });
     assert!(apply(&mut kv, bootstrap).is_ok());
     kv
 }

@@ -10,7 +10,6 @@ use crate::value::{PACKED_LEN_MAX_BYTES, Set};
 use bytes::Bytes;
 use indexmap::IndexSet;
 use quorate_resp::Reply;
-use rustc_hash::FxBuildHasher;
 
 type Combine = fn(&View<'_>, &[Bytes]) -> Result<Vec<Bytes>, Failure>;
 
@@ -36,7 +35,7 @@ pub(crate) fn intersection(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>
 
 pub(crate) fn union(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, Failure> {
     let budget = view.budget();
-    let mut all = IndexSet::<_, FxBuildHasher>::default();
+    let mut all = IndexSet::with_hasher(view.dataset.hash_seed());
     let members = sets(view, keys)?.into_iter().flatten().flat_map(Set::iter);
     for member in members.take_while(|member| budget.may_look_up(member)) {
         let copied_bytes = member.len().min(PACKED_LEN_MAX_BYTES);

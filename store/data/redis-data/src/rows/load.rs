@@ -3,6 +3,7 @@
 use super::{DATASET, DATASET_KEY, FORMAT, corrupt};
 use crate::database::HIDDEN_DATABASES;
 use crate::entry::Position;
+use crate::hash_seed::HashSeed;
 use crate::incarnation::{Incarnation, Incarnations};
 use crate::keys::Keys;
 use crate::pages::{self, Kind, Pages, Row};
@@ -15,7 +16,6 @@ use quorate_types::codec::{DecodeError, Reader};
 use quorate_types::{BUCKETS, CollectMap, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// The highest valid incarnation.
 const INCARNATIONS_MAX: u64 = 1 << 62;
@@ -29,6 +29,7 @@ struct Head {
     next: Incarnation,
     databases: Vec<Incarnation>,
     pages: Pages,
+    hash_seed: HashSeed,
 }
 
 impl Head {
@@ -44,7 +45,8 @@ impl Head {
         }
         let next = Incarnation(input.varint()?);
         let databases = input.list(|input| Ok(Incarnation(input.varint()?)))?;
-        let head = Head { next, databases, pages: Pages::read(&mut input)? };
+        let head =
+            Head { next, databases, pages: Pages::read(&mut input)?, hash_seed: HashSeed(input.varint()?) };
         input.finish()?;
         if u16::try_from(head.databases.len()).is_err() {
             return Err(DecodeError::Invalid { field: "databases" });
@@ -74,13 +76,14 @@ pub(crate) struct KeyFilter {
 impl KeyFilter {
     pub(crate) const WHOLE: KeyFilter = KeyFilter { number: 0, chunks: 1 };
 
-    fn has(self, key: &[u8]) -> bool {
-        self.chunks == 1 || xxh3_64(key) % self.chunks == self.number
+    fn has(self, seed: HashSeed, key: &[u8]) -> bool {
+        self.chunks == 1 || seed.hash(key) % self.chunks == self.number
     }
 }
 
 /// The state during loading.
 struct Loading {
+    hash_seed: HashSeed,
     filter: KeyFilter,
     /// Rows of other buckets are from before a split.
     buckets: Range<u16>,
@@ -91,14 +94,15 @@ struct Loading {
 }
 
 impl Loading {
-    fn new(Head { databases, pages, .. }: &Head, filter: KeyFilter) -> Loading {
+    fn new(Head { databases, pages, hash_seed, .. }: &Head, filter: KeyFilter) -> Loading {
         let owners =
             databases.iter().enumerate().map(|(at, incarnation)| (*incarnation, Owner::Database(at)));
         Loading {
             filter,
+            hash_seed: *hash_seed,
             buckets: pages.buckets(),
             owners: owners.collect_map(),
-            databases: databases.iter().map(|incarnation| Keys::new(*incarnation)).collect(),
+            databases: databases.iter().map(|incarnation| Keys::new(*incarnation, *hash_seed)).collect(),
             gone: BTreeSet::new(),
         }
     }
@@ -122,7 +126,7 @@ impl Loading {
         let is_divided = self.buckets != (0..BUCKETS) && at + HIDDEN_DATABASES < self.databases.len();
         let mut has_moved = is_divided && !self.buckets.contains(&bucket(&name).into());
         bug!(RANGE_NOT_LOADED, has_moved = false);
-        if has_moved || !self.filter.has(&name) {
+        if has_moved || !self.filter.has(self.hash_seed, &name) {
             return Ok(());
         }
         let Err(absent) = self.databases[at].find(&name) else { return Ok(()) };
@@ -135,7 +139,7 @@ impl Loading {
             return Ok(());
         }
         let mut input = Reader::new(value);
-        let body = Body::read_row(&name, input.read()?, input)?;
+        let body = Body::read_row(&name, input.read()?, self.hash_seed, input)?;
         let parts_incarnation = body.open().content.parts().map(|parts| parts.incarnation());
         let position = self.databases[at].push(absent, body, 0, Usage::default());
         if let Some(incarnation) = parts_incarnation
@@ -207,10 +211,19 @@ pub(crate) struct Stored {
     pub(crate) keys: Vec<Keys>,
     pub(crate) incarnations: Incarnations,
     pub(crate) pages: Pages,
+    pub(crate) hash_seed: HashSeed,
 }
 
-pub(crate) fn load(tables: &dyn Read, filter: KeyFilter) -> Result<Stored, TableError> {
-    let Some(head) = Head::load(tables)? else { return Ok(Stored::default()) };
+/// Without a `hash_seed`, the data gets that of the replica which wrote the rows.
+pub(crate) fn load(
+    tables: &dyn Read,
+    filter: KeyFilter,
+    hash_seed: Option<HashSeed>,
+) -> Result<Stored, TableError> {
+    let Some(mut head) = Head::load(tables)? else {
+        return Ok(Stored { hash_seed: hash_seed.unwrap_or_default(), ..Stored::default() });
+    };
+    head.hash_seed = hash_seed.unwrap_or(head.hash_seed);
     let mut loading = Loading::new(&head, filter);
     if loading.owners.len() < head.databases.len() {
         return Err(corrupt("the databases", "two have one incarnation"));
@@ -222,5 +235,10 @@ pub(crate) fn load(tables: &dyn Read, filter: KeyFilter) -> Result<Stored, Table
         loading.page(page).map_err(|error| corrupt("a page", format_args!("number {number}: {error}")))?;
     }
     let keys = loading.end(&head)?;
-    Ok(Stored { keys, incarnations: Incarnations::since(head.next), pages: head.pages })
+    Ok(Stored {
+        keys,
+        incarnations: Incarnations::since(head.next),
+        pages: head.pages,
+        hash_seed: head.hash_seed,
+    })
 }

@@ -14,7 +14,7 @@
 //!
 //! ```text
 //! table            key          value
-//! DATASET          "board"      format u8 = 3 | next incarnation | count, incarnation of each database | `Pages`
+//! DATASET          "board"      format u8 = 3 | next incarnation | count, incarnation of each database | `Pages` | seed
 //! PAGES, 2 tables  number u64   row to the end
 //!
 //! row   kind u8 | incarnation | name | value                 kind
@@ -49,6 +49,7 @@ pub(crate) use load::{KeyFilter, Stored, chunks, load};
 pub(crate) use sweep::sweep;
 
 use crate::database::Database;
+use crate::hash_seed::HashSeed;
 
 use crate::incarnation::Incarnation;
 use crate::pages::{self, Kind, Pages, Sizes, Writer};
@@ -85,6 +86,7 @@ pub(crate) fn stage(
     databases: &mut [Database],
     pages: &mut Pages,
     next: Incarnation,
+    hash_seed: HashSeed,
     sizes: Sizes,
     batch: &mut Batch,
 ) -> bool {
@@ -115,6 +117,7 @@ pub(crate) fn stage(
     row.put_varint(databases.len() as u64);
     databases.iter().for_each(|database| row.put_varint(database.keys().incarnation().0));
     pages.put(&mut row);
+    row.put_varint(hash_seed.0);
     batch.put(DATASET, Bytes::from_static(DATASET_KEY), row.into());
     pages.has_work(sizes)
 }

@@ -17,6 +17,7 @@ use super::sorted_set::Ranked;
 use super::string::LongString;
 use super::table::Table;
 use super::{Parts, Stream, Value, digest, list, sorted_set, stream, string, table};
+use crate::hash_seed::HashSeed;
 use crate::incarnation::Incarnation;
 use std::ops::Range;
 
@@ -321,6 +322,8 @@ pub(crate) trait Recorder {
 
     /// The identity of a collection that gets rows for its parts.
     fn new_incarnation(&mut self) -> Incarnation;
+
+    fn hash_seed(&self) -> HashSeed;
 }
 
 /// Changes a value, and records each step.

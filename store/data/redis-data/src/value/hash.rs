@@ -251,7 +251,7 @@ pub(crate) fn put(editor: &mut Editor<'_>, name: &[u8], value: &[u8], expiry: Ex
         }
         editor.spread(|old, recorder| {
             let Value::Hash(hash) = old else { unreachable!("the value is a hash") };
-            let mut table = Table::new(recorder.new_incarnation());
+            let mut table = Table::new(recorder.new_incarnation(), recorder.hash_seed());
             hash.fields().for_each(|field| {
                 drop(table.put(&field.name, &field.value, Expiry::of(field.expires_at_ms)));
             });

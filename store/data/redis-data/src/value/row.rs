@@ -4,6 +4,7 @@ use super::chunks::Chunks;
 use super::sorted_set::Ranked;
 use super::table::Table;
 use super::{Body, Content, Form, Large, Stream, hash, list, set, sorted_set, string};
+use crate::hash_seed::HashSeed;
 use crate::incarnation::Incarnation;
 use quorate_types::codec::{DecodeError, Reader, Write};
 
@@ -61,6 +62,7 @@ impl Body {
     pub(crate) fn read_row(
         name: &[u8],
         expires_at_ms: Option<i64>,
+        seed: HashSeed,
         mut input: Reader,
     ) -> Result<Body, DecodeError> {
         let kind = input.u8()?;
@@ -72,15 +74,15 @@ impl Body {
                 None => Err(DecodeError::Invalid { field: "content" }),
             };
         }
-        let empty: fn(Incarnation) -> Large = match kind {
-            HASH_IN_PARTS => |incarnation| Large::Hash(Box::new(Table::new(incarnation))),
-            SET_IN_PARTS => |incarnation| Large::Set(Box::new(Table::new(incarnation))),
-            LIST_IN_PARTS => |incarnation| Large::List(Box::new(Chunks::new(incarnation))),
-            SORTED_SET_IN_PARTS => |incarnation| Large::SortedSet(Box::new(Ranked::new(incarnation))),
-            STREAM_IN_PARTS => |incarnation| Large::Stream(Box::new(Stream::in_parts(incarnation))),
+        let incarnation = Incarnation(input.varint()?);
+        let value = match kind {
+            HASH_IN_PARTS => Large::Hash(Box::new(Table::new(incarnation, seed))),
+            SET_IN_PARTS => Large::Set(Box::new(Table::new(incarnation, seed))),
+            LIST_IN_PARTS => Large::List(Box::new(Chunks::new(incarnation))),
+            SORTED_SET_IN_PARTS => Large::SortedSet(Box::new(Ranked::new(incarnation, seed))),
+            STREAM_IN_PARTS => Large::Stream(Box::new(Stream::in_parts(incarnation))),
             _ => return Err(DecodeError::Invalid { field: "kind" }),
         };
-        let value = empty(Incarnation(input.varint()?));
         input.finish().map(|()| Body::large(name, expires_at_ms, value))
     }
 }

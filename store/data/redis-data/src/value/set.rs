@@ -256,7 +256,7 @@ pub(crate) fn add(editor: &mut Editor<'_>, member: &[u8]) -> bool {
     if editor.packed().is_some() {
         editor.spread(|old, recorder| {
             let Value::Set(set) = old else { unreachable!("the value is a set") };
-            let mut table = Table::new(recorder.new_incarnation());
+            let mut table = Table::new(recorder.new_incarnation(), recorder.hash_seed());
             set.lend().for_each(|member| drop(table.put(&member, &[], Expiry::Never)));
             Large::Set(Box::new(table))
         });

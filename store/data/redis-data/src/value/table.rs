@@ -8,6 +8,7 @@ use super::field::Expiry;
 use super::field::{Field, Fields};
 use super::packed::{Element, PACKED_LEN_MAX_BYTES, allocated_bytes};
 use super::parts::{Parts, PutRow};
+use crate::hash_seed::HashSeed;
 use crate::incarnation::Incarnation;
 use crate::name_table::{NameTable, Named};
 use bytes::Bytes;
@@ -117,8 +118,8 @@ impl Before {
 }
 
 impl Table {
-    pub(super) fn new(incarnation: Incarnation) -> Table {
-        Table { incarnation, all: NameTable::default(), expiries: BTreeSet::new(), digest: 0, items_bytes: 0 }
+    pub(super) fn new(incarnation: Incarnation, seed: HashSeed) -> Table {
+        Table { incarnation, all: NameTable::new(seed), expiries: BTreeSet::new(), digest: 0, items_bytes: 0 }
     }
 
     pub(super) fn len(&self) -> usize {

@@ -2,10 +2,9 @@
 
 use quorate_membership::{Merge, MergeMode};
 use quorate_node::declaration::DATABASES_MAX;
-use quorate_redis_data::is_service_key;
+use quorate_redis_data::{is_service_key, key_digest};
 use quorate_types::bug;
 use std::collections::BTreeSet;
-use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// Whether a merge concerns this Redis key. Functions, scripts and the keys of services go back only together with all
 /// others: the position of a consumer must fit the effects of its messages.
@@ -31,7 +30,7 @@ impl Replaced {
     /// Notes a key that is both present and loaded.
     pub fn add_common(&mut self, database: u16, key: &[u8]) {
         if self.merge.mode == MergeMode::Import {
-            self.common.insert(xxh3_128_with_seed(key, database.into()));
+            self.common.insert(key_digest(key, database.into()));
         }
     }
 
@@ -40,7 +39,7 @@ impl Replaced {
         match self.merge.mode {
             MergeMode::Undo => selects(&self.merge, database, key),
             MergeMode::Missing => false,
-            MergeMode::Import => self.common.contains(&xxh3_128_with_seed(key, database.into())),
+            MergeMode::Import => self.common.contains(&key_digest(key, database.into())),
         }
     }
 

@@ -40,7 +40,7 @@ use quorate_leaderless::{
     self as leaderless, Config, Durability, Leaderless, Message, NewUpdate, Placement, Rows,
 };
 use quorate_membership::MemberCommand;
-use quorate_redis_data::DatabaseSize;
+use quorate_redis_data::{DatabaseSize, HashSeed};
 use quorate_table::{Persist, TableError, Tables};
 use quorate_types::{
     Dot, GroupId, HybridClock, LogIndex, NodeId, RequestFailure, Rng, StateHash, Time, VersionVector,
@@ -70,6 +70,7 @@ pub struct ReplicaOptions {
     /// The level of the keyspace, for error messages.
     pub level: &'static str,
     pub databases: u16,
+    pub hash_seed: HashSeed,
     pub protocol: Config,
 }
 
@@ -130,11 +131,11 @@ impl Replica {
         now: Time,
         seed: u64,
     ) -> Result<Replica, TableError> {
-        let ReplicaOptions { id, level, databases, protocol } = options;
+        let ReplicaOptions { id, level, databases, hash_seed, protocol } = options;
         let RecoveredReplica { tables, entries, is_damaged, may_lack_entries, min_incarnation, mut guard } =
             recovered;
         let (rows, stored) = RowStore::open(tables, now)?;
-        let mut data = MergedData::open(rows.tables(), databases, level)?;
+        let mut data = MergedData::open(rows.tables(), databases, level, hash_seed)?;
         data.observe(stored.clock);
         data.set_cache_limit(protocol.max_recent_bytes / RECENT_PER_CACHED_BYTE);
         let records = log::replay(entries, &stored, &mut data, rows.tables(), &mut guard)?;

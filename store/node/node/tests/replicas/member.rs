@@ -70,7 +70,13 @@ impl Member {
         protocol.is_strict = is_sharded;
         // In some clusters, replicas that are only a little behind already need rows.
         protocol.max_recent_bytes = [500, 5_000, 64 << 20][rng.below(3) as usize];
-        let options = ReplicaOptions { id: GROUP, level: "causal", databases: 2, protocol };
+        let options = ReplicaOptions {
+            hash_seed: quorate_redis_data::HashSeed(7),
+            id: GROUP,
+            level: "causal",
+            databases: 2,
+            protocol,
+        };
         let tables = LaggingEngine::new();
         let replica = open(&options, &tables, &[], true, now, 1, rng.next_u64());
         Member {

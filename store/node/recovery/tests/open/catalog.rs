@@ -53,7 +53,7 @@ fn started(machinery: &Machinery, settings: &str, write: &LogWrite) -> Opened {
         Declarations::default().seed(&Declarations::of(vec![keyspace(settings)]).unwrap(), MEMBERS[0]);
     let update = execute(
         &mut opened,
-        MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces: Box::new(keyspaces) },
+        MemberCommand::Bootstrap { members, bootstrap_id: 1, hash_secret: 9, keyspaces: Box::new(keyspaces) },
     );
     assert_eq!(update.groups.len() + update.replicas.len(), 1);
     opened.catalog.finish().unwrap();

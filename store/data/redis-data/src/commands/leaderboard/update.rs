@@ -9,6 +9,7 @@ use crate::commands::sorted_set::{FULL, has_capacity};
 use crate::context::{Edit, View};
 use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
+use crate::hash_seed::HashSeed;
 use crate::number::parse_score;
 use crate::spec::CommandResult;
 use crate::value::{StringEncoding, digest};
@@ -16,7 +17,6 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use quorate_ranking::Score;
 use quorate_resp::{Reply, double_text, parse_double};
-use rustc_hash::FxBuildHasher;
 
 const MS: i64 = 1000;
 /// The work to build the keys of a season, and to find them.
@@ -41,7 +41,7 @@ struct ScoreChange {
 }
 
 /// If a player occurs several times in a command, the log gets only the last score.
-type ScoreChanges<'a> = IndexMap<&'a Bytes, ScoreChange, FxBuildHasher>;
+type ScoreChanges<'a> = IndexMap<&'a Bytes, ScoreChange, HashSeed>;
 
 /// `LB.CREATE`. Repeating it with the same rules has no effect. Only `KEEP` can be changed.
 pub(crate) fn create(edit: &mut Edit<'_>) -> CommandResult {
@@ -181,7 +181,7 @@ pub(super) fn give(edit: &mut Edit<'_>, first: usize) -> Result<AddResult, Failu
     let pairs = pairs.collect::<Result<Vec<(&Bytes, Score)>, Failure>>()?;
     let view = edit.view();
     let standing = Standing::open(&view, edit.argument(1), 0)?;
-    let mut turns = ScoreChanges::default();
+    let mut turns = ScoreChanges::with_hasher(edit.dataset.hash_seed());
     let mut scores = Vec::with_capacity(pairs.len());
     for (player, given) in pairs {
         let turn = turns.get(player);

@@ -5,6 +5,7 @@ use super::{copied, listed, store};
 use crate::argument::{at_least, integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
+use crate::hash_seed::HashSeed;
 use crate::number::parse_score;
 use crate::request_budget::RequestBudget;
 use crate::spec::CommandResult;
@@ -13,7 +14,6 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
-use rustc_hash::FxBuildHasher;
 use std::borrow::Cow;
 
 /// An input of the combination.
@@ -97,6 +97,7 @@ pub(crate) enum Operation {
 /// The arguments from the number of keys on.
 struct Combination<'a> {
     budget: &'a RequestBudget,
+    hash_seed: HashSeed,
     sources: Vec<(Source<'a>, Score)>,
     aggregate: Aggregate,
     with_scores: bool,
@@ -130,7 +131,14 @@ impl<'a> Combination<'a> {
         let sources = sources.collect::<Result<Vec<_>, Failure>>()?;
         let budget = view.budget();
         let limit = usize::MAX;
-        let mut found = Combination { budget, sources, aggregate: Aggregate::Sum, with_scores: false, limit };
+        let mut found = Combination {
+            budget,
+            hash_seed: view.dataset.hash_seed(),
+            sources,
+            aggregate: Aggregate::Sum,
+            with_scores: false,
+            limit,
+        };
         let takes_weights = operation != Operation::Diff && usage != Variant::Count;
         while let [arg, behind @ ..] = rest {
             rest = match behind {
@@ -185,7 +193,7 @@ impl<'a> Combination<'a> {
 
     /// Members that are in any input.
     fn any(&self) -> Result<Members<'_>, Failure> {
-        let mut all: IndexMap<_, Score, FxBuildHasher> = IndexMap::default();
+        let mut all: IndexMap<_, Score, _> = IndexMap::with_hasher(self.hash_seed);
         for (source, weight) in &self.sources {
             for (member, score) in source.members().take_while(|(member, _)| self.budget.may_look_up(member))
             {

@@ -12,7 +12,6 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
-use rustc_hash::FxBuildHasher;
 
 const NOT_A_NUMBER: Failure = Failure::fixed("ERR resulting score is not a number (NaN)");
 
@@ -117,7 +116,7 @@ fn put_several(edit: &mut Edit<'_>, options: Options, given: &[(&Bytes, Score)])
     if !has_capacity(set, new.map(|((member, _), _)| *member)) {
         return Err(FULL);
     }
-    let mut latest: IndexMap<&Bytes, Score, FxBuildHasher> = IndexMap::default();
+    let mut latest: IndexMap<&Bytes, Score, _> = IndexMap::with_hasher(edit.dataset.hash_seed());
     let mut added = 0;
     let mut updated = 0;
     for ((member, given), before) in given.iter().zip(before) {

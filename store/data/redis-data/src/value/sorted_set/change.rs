@@ -3,14 +3,12 @@
 use super::packed::{self, Packed, is_packable};
 use super::top::Top;
 use super::{Ranked, element_digest};
+use crate::hash_seed::HashSeed;
 use crate::incarnation::Incarnation;
 use crate::value::{self, Body, Editor, Form, Large, Recorder, Value};
 use bytes::Bytes;
 use quorate_ranking::{Ranking, Score};
 use std::ops::Range;
-
-/// The seed for hashes of members. All replicas need the same one, and the log contains no secrets.
-const SEED: u64 = 0;
 
 /// The data that a change of a large sorted set replaced.
 #[derive(Clone, Debug)]
@@ -26,19 +24,20 @@ pub(crate) enum Before {
 }
 
 impl Ranked {
-    pub(crate) fn new(incarnation: Incarnation) -> Ranked {
-        Ranked { incarnation, ranking: Ranking::with_seed(SEED), digest: 0, top: Top::default() }
+    pub(crate) fn new(incarnation: Incarnation, seed: HashSeed) -> Ranked {
+        Ranked { incarnation, ranking: Ranking::with_seed(seed.0), digest: 0, top: Top::default() }
     }
 
     /// # Panics
     /// If the members are not in ascending order, or one occurs twice.
     pub(super) fn from_sorted<'a>(
         incarnation: Incarnation,
+        seed: HashSeed,
         items: impl Iterator<Item = (&'a [u8], Score)> + Clone,
     ) -> Ranked {
         let digest =
             items.clone().map(|(member, score)| element_digest(member, score)).fold(0, u64::wrapping_add);
-        let ranking = Ranking::from_sorted(SEED, items);
+        let ranking = Ranking::from_sorted(seed.0, items);
         let ranking = ranking.unwrap_or_else(|error| panic!("a sorted set is stored in order: {error}"));
         Ranked { incarnation, ranking, digest, top: Top::default() }
     }
@@ -128,7 +127,11 @@ pub(crate) fn body(name: &[u8], items: &[(Bytes, Score)], recorder: &mut dyn Rec
     Body::large(
         name,
         None,
-        Large::SortedSet(Box::new(Ranked::from_sorted(recorder.new_incarnation(), items))),
+        Large::SortedSet(Box::new(Ranked::from_sorted(
+            recorder.new_incarnation(),
+            recorder.hash_seed(),
+            items,
+        ))),
     )
 }
 
@@ -161,7 +164,11 @@ pub(crate) fn put(editor: &mut Editor<'_>, member: &Bytes, score: Score) -> Opti
             Err(_) => editor.spread(|old, recorder| {
                 let Value::SortedSet(set) = old else { unreachable!("the value is a sorted set") };
                 let items: Vec<_> = set.iter().collect();
-                Large::SortedSet(Box::new(Ranked::from_sorted(recorder.new_incarnation(), items.into_iter())))
+                Large::SortedSet(Box::new(Ranked::from_sorted(
+                    recorder.new_incarnation(),
+                    recorder.hash_seed(),
+                    items.into_iter(),
+                )))
             }),
         }
     }

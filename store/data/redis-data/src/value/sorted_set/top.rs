@@ -111,6 +111,7 @@ mod tests {
             let first: Vec<_> = (100..members).map(|member| (member.to_string(), none)).collect();
             let mut set = Ranked::from_sorted(
                 Incarnation(1),
+                crate::HashSeed(7),
                 first.iter().map(|(member, score)| (member.as_bytes(), *score)),
             );
             let query = RankQuery {

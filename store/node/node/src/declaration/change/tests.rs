@@ -16,7 +16,12 @@ impl Cluster {
         let (keyspaces, _) = Declarations::default().seed(&file, NodeId(1));
         Cluster(
             ClusterMetadata::default()
-                .apply(&MemberCommand::Bootstrap { members, bootstrap_id: 1, keyspaces: Box::new(keyspaces) })
+                .apply(&MemberCommand::Bootstrap {
+                    members,
+                    bootstrap_id: 1,
+                    hash_secret: 9,
+                    keyspaces: Box::new(keyspaces),
+                })
                 .unwrap(),
         )
     }

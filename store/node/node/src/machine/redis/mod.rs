@@ -60,7 +60,7 @@ use backups::Backups;
 use entry::EntryKind;
 use quorate_consensus::raft::{Configuration, Entry, Payload, SnapshotMeta};
 use quorate_redis_data::pubsub::SubscriberInterest;
-use quorate_redis_data::{DatabaseSize, Dataset, MemoryMeter, ShardRequest, UnixMs};
+use quorate_redis_data::{DatabaseSize, Dataset, HashSeed, MemoryMeter, ShardRequest, UnixMs};
 use quorate_table::{Persist, ShardEngine, TableError, Tables};
 use quorate_types::{GroupId, LogIndex, NodeId, Rng, StateHash, Term, Time};
 use rows::Position;
@@ -73,6 +73,7 @@ pub struct RedisOptions {
     pub me: NodeId,
     pub group: GroupId,
     pub databases: u16,
+    pub hash_seed: HashSeed,
     pub keyspace: Keyspace,
     /// These two are the same as the [group's](crate::Group::serve_redis).
     pub sole_leader: SoleLeader,

@@ -126,8 +126,8 @@ impl SpeculativeReplica {
         options: RedisOptions,
     ) -> Result<SpeculativeReplica, TableError> {
         let Position { at, last, moment, causes, splits, fence, is_deleted } = position;
-        let RedisOptions { me, group, databases, keyspace, sole_leader, range_end, rng } = options;
-        let dataset = Dataset::load(tables, databases)?;
+        let RedisOptions { me, group, databases, hash_seed, keyspace, sole_leader, range_end, rng } = options;
+        let dataset = Dataset::load_with_seed(tables, databases, hash_seed)?;
         let mut replica = SpeculativeReplica {
             group,
             fresh_reads: FreshReads::new(super::LocalReads::new(&keyspace), keyspace.eviction()),
@@ -141,7 +141,7 @@ impl SpeculativeReplica {
             held: HeldResponses::default(),
             inline: inline::Inline::default(),
             tickets: tickets::Tickets::default(),
-            written: written_keys::WrittenKeys::default(),
+            written: written_keys::WrittenKeys::new(hash_seed),
             waiters: Waiters::new(),
             coordinator: Coordinator::new(group.number()),
             participant: Participant::default(),
@@ -384,7 +384,7 @@ impl SpeculativeReplica {
         match self.leadership.poll() {
             Evaluation::Begins => {
                 self.in_flight.begin_leadership();
-                self.written = written_keys::WrittenKeys::default();
+                self.written = written_keys::WrittenKeys::new(self.dataset.hash_seed());
                 self.dataset.record();
             }
             Evaluation::None if self.in_flight.is_empty() => self.dataset.stop_recording(),
@@ -464,11 +464,12 @@ impl SpeculativeReplica {
         let Position { at, last, moment, causes, splits, fence, is_deleted } = position;
         assert!(!self.leads(), "a leader receives no snapshots");
         let databases = self.dataset.databases();
+        let hash_seed = self.dataset.hash_seed();
         let interest = self.dataset.interest().cloned();
         let meter = self.dataset.memory_meter().cloned();
         // Frees the old data first: there may not be enough memory for both.
         self.dataset = Dataset::new(databases);
-        self.dataset = dataset.map_or_else(|| Dataset::load(tables, databases), Ok)?;
+        self.dataset = dataset.map_or_else(|| Dataset::load_with_seed(tables, databases, hash_seed), Ok)?;
         self.dataset
             .set_supervisor(self.supervisor.clone().map(|supervisor| supervisor as Arc<dyn Supervisor>));
         self.dataset.set_interest(interest);
@@ -547,6 +548,7 @@ impl SpeculativeReplica {
             me: quorate_types::NodeId(1),
             group: GroupId(256),
             databases: 1,
+            hash_seed: quorate_redis_data::HashSeed(7),
             keyspace: declared.selected(0).unwrap().clone(),
             range_end: crate::RangeEnd::default(),
             sole_leader: super::sole_leader::SoleLeader::default(),

@@ -3,10 +3,9 @@
 //! **Invariant:** a changed key is always found. Another one is found only if its hash is the same.
 
 use indexmap::IndexMap;
-use quorate_redis_data::Effect;
+use quorate_redis_data::{Effect, HashSeed};
 use rustc_hash::FxBuildHasher;
 use std::collections::VecDeque;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// A leaderboard has its scores in keys that begin with its name and this byte.
 const SEPARATOR: u8 = b'@';
@@ -18,6 +17,7 @@ const WRITES_KEPT: usize = 4_096;
 /// Entries have the numbers of `InFlight`. Keys count in all databases.
 #[derive(Default, Debug)]
 pub(super) struct WrittenKeys {
+    seed: HashSeed,
     /// The hash of a key and the entry that writes it, the oldest first. Entries that were undone stay until a later
     /// one is committed.
     writes: VecDeque<(u64, u64)>,
@@ -29,6 +29,10 @@ pub(super) struct WrittenKeys {
 }
 
 impl WrittenKeys {
+    pub fn new(seed: HashSeed) -> WrittenKeys {
+        WrittenKeys { seed, ..WrittenKeys::default() }
+    }
+
     /// Adds effects of the newest entry. Clients have the databases with numbers below `databases`.
     pub fn note(&mut self, entry: u64, effects: &[Effect], databases: u16) {
         for effect in effects.iter().filter(|effect| effect.database < databases) {
@@ -40,13 +44,13 @@ impl WrittenKeys {
     }
 
     fn note_key(&mut self, entry: u64, key: &[u8]) {
-        self.writes.push_back((xxh3_64(key), entry));
+        self.writes.push_back((self.seed.hash(key), entry));
         for (count, position) in memchr::memchr_iter(SEPARATOR, key).enumerate() {
             if count == SEPARATORS_MAX {
                 self.last_of_all = entry;
                 return;
             }
-            self.writes.push_back((xxh3_64(&key[..position]), entry));
+            self.writes.push_back((self.seed.hash(&key[..position]), entry));
         }
     }
 
@@ -56,7 +60,7 @@ impl WrittenKeys {
             self.last.extend(self.writes.range(self.indexed..).copied());
             self.indexed = self.writes.len();
         }
-        self.last.get(&xxh3_64(key)).map_or(self.last_of_all, |entry| self.last_of_all.max(*entry))
+        self.last.get(&self.seed.hash(key)).map_or(self.last_of_all, |entry| self.last_of_all.max(*entry))
     }
 
     /// The entries up to this one are committed or lost.
