@@ -7,9 +7,13 @@ use crate::{Bounds, Direction, Rows, TableError};
 use quorate_types::codec::{DecodeError, Reader, Write};
 use quorate_types::{Bytes, bug};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// All runs are merged when this share of a table is garbage. So its files are at most 1.43 times its live rows.
 const GARBAGE_MAX_PERCENT: u64 = 30;
+/// They are also merged when reads have spent as much time on tombstones as the merge takes. Passing one costs as
+/// much as merging this many bytes. Source: the seek compaction of LevelDB.
+const SKIP_COST_BYTES: u64 = 128;
 /// Runs of similar size are merged when there are this many.
 const SIMILAR_RUNS: usize = 4;
 /// With more runs than this, reads are slow, and merges have priority.
@@ -26,11 +30,13 @@ pub(super) struct Stack<F> {
     ///
     /// **Invariant:** all keys of an output are before the valid keys of its inputs.
     tiers: Vec<Vec<Run<F>>>,
+    /// How many tombstones the readers of all its clones have passed since the last merge of all runs.
+    skipped: Arc<AtomicU64>,
 }
 
 impl<F> Default for Stack<F> {
     fn default() -> Self {
-        Stack { tiers: Vec::new() }
+        Stack { skipped: Arc::default(), tiers: Vec::new() }
     }
 }
 
@@ -77,6 +83,12 @@ impl<F: SortedFile> Stack<F> {
 
     pub(super) fn range(&self, keys: Bounds<'_>, direction: Direction) -> Rows<'static> {
         let records = Merged::new(self.tiers.iter().flatten().rev(), keys, direction);
+        let skipped = self.skipped.clone();
+        let records = records.inspect(move |record| {
+            if matches!(record, Ok((_, None))) {
+                skipped.fetch_add(1, Ordering::Relaxed);
+            }
+        });
         Box::new(records.filter_map(|record| record.map(|(key, value)| Some((key, value?))).transpose()))
     }
 
@@ -122,9 +134,14 @@ impl<F: SortedFile> Stack<F> {
             _ if is_reclaiming => false,
             MergeGoal::LowDisk => garbage > 0 || has_tombstones(),
             MergeGoal::Bounded => {
-                garbage > file_len_bytes / 2 && 100 * garbage >= GARBAGE_MAX_PERCENT * total
+                let slows_reads =
+                    self.skipped.load(Ordering::Relaxed) * SKIP_COST_BYTES > total.max(file_len_bytes);
+                slows_reads || garbage > file_len_bytes / 2 && 100 * garbage >= GARBAGE_MAX_PERCENT * total
             }
         };
+        if merges_all || is_reclaiming {
+            self.skipped = Arc::default();
+        }
         let tiers = if merges_all { Some(0..self.tiers.len()) } else { self.similar_runs(file_len_bytes) };
         if let Some(tiers) = tiers {
             let at = tiers.start;
@@ -204,7 +221,10 @@ impl<F: SortedFile> Stack<F> {
         input: &mut Reader,
         file: &mut dyn FnMut(u64) -> Option<F>,
     ) -> Result<Self, DecodeError> {
-        Ok(Stack { tiers: input.list(|input| input.list(|input| Run::decode(input, file)))? })
+        Ok(Stack {
+            skipped: Arc::default(),
+            tiers: input.list(|input| input.list(|input| Run::decode(input, file)))?,
+        })
     }
 }
 

@@ -472,12 +472,31 @@ fn flushed_rows_leave_the_memory_of_idle_tables() {
     let value = Bytes::from(vec![7; options().memtable_bytes as usize]);
     batch.put(TABLE_A, "key".into(), value.clone());
     tables.commit(batch).expect("the disk works");
+    // An idle keyspace keeps one.
+    let snapshot = tables.snapshot();
     let end = Instant::now() + Duration::from_secs(120);
     while !value.is_unique() {
         assert!(Instant::now() < end, "a buffer still has the value");
         std::thread::sleep(Duration::from_millis(20));
     }
+    assert_eq!(get(snapshot.as_ref(), "key").as_ref(), Some(&value));
     assert_eq!(get(tables.as_ref(), "key"), Some(value));
+}
+
+#[test]
+fn a_row_that_is_replaced_and_deleted_in_one_buffer_stays_deleted() {
+    let dir = TempDir::new().expect("a directory");
+    let mut rng = Rng::new(1);
+    let engine = engine(dir.path());
+    let mut tables = engine.open(SPACE).expect("a new space");
+    change(tables.as_mut(), 0..2, Some(&mut rng));
+    tables.persist_handle().persist().expect("the disk works");
+    // Key 1 needs a tombstone, and key 2 does not.
+    change(tables.as_mut(), 1..3, Some(&mut rng));
+    change(tables.as_mut(), 1..3, None);
+    tables.persist_handle().persist().expect("the disk works");
+    drop(tables);
+    assert_eq!(rows(engine.open(SPACE).expect("it is there").as_ref(), TABLE_A).len(), 1);
 }
 
 /// Snapshots stay as they are while their rows are replaced, written to files and merged.

@@ -48,6 +48,10 @@ impl Caches {
         }
     }
 
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.blocks.size()
+    }
+
     /// The same caches, for the files of another directory.
     pub(super) fn for_directory(&self) -> Caches {
         Caches { id: self.next_id.fetch_add(1, Ordering::Relaxed), ..self.clone() }

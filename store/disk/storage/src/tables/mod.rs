@@ -33,7 +33,7 @@ use quorate_table::{
     Batch, Bounds, Direction, Engine, Persist, Read, Rows, Salvage, Snapshot, TableError, TableId, Tables,
 };
 use quorate_types::Bytes;
-use state::CommittedState;
+use state::{CommittedState, ReaderState};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -118,6 +118,19 @@ impl DiskEngine {
             caches: Caches::new(options.cache_bytes, options.max_open_files),
             spaces: Mutex::default(),
         })
+    }
+
+    /// The memory of all write buffers and of the block cache.
+    pub fn memory_bytes(&self) -> u64 {
+        let live: Vec<_> = self
+            .spaces
+            .lock()
+            .expect("no holder of this lock panics")
+            .values_mut()
+            .flat_map(Space::live)
+            .collect();
+        self.caches.memory_bytes()
+            + live.iter().map(|generation| generation.store().memory_bytes()).sum::<u64>()
     }
 
     fn open_generation(&self, space: &str, number: u64) -> Result<Arc<Generation>, TableError> {
@@ -264,8 +277,7 @@ impl Tables for DiskTables {
     }
 
     fn snapshot(&self) -> Arc<dyn Snapshot> {
-        let state = self.state();
-        state.versions.add_reader(state.commit);
+        let state = self.generation.store().add_reader();
         Arc::new(DiskSnapshot { state, _generation: Arc::clone(&self.generation) })
     }
 
@@ -284,29 +296,23 @@ impl Tables for DiskTables {
 
 /// The fields are dropped in this order: the generation, which may remove its files, last.
 struct DiskSnapshot {
-    state: CommittedState,
+    state: Arc<ReaderState>,
     _generation: Arc<Generation>,
 }
 
 impl Read for DiskSnapshot {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
-        self.state.get(table, key)
+        self.state.read().get(table, key)
     }
 
     fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
-        self.state.range(table, keys, direction)
+        self.state.read().range(table, keys, direction)
     }
 }
 
 impl Snapshot for DiskSnapshot {
     fn tables(&self) -> Vec<TableId> {
-        self.state.tables()
-    }
-}
-
-impl Drop for DiskSnapshot {
-    fn drop(&mut self) {
-        self.state.versions.remove_reader(self.state.commit);
+        self.state.read().tables()
     }
 }
 

@@ -196,17 +196,22 @@ impl RecentRows {
         }
     }
 
-    /// The last row of each key, sorted by key, after [`RecentRows::close`].
-    pub(super) fn last_rows(&self) -> Vec<Record> {
+    /// The last row of each key, sorted by key, after [`RecentRows::close`]. A key that was written and deleted here is
+    /// left out, unless it `is_stored` elsewhere.
+    pub(super) fn last_rows(&self, is_stored: impl Fn(&[u8]) -> bool) -> Vec<Record> {
         let rows = self.read();
-        let mut order = rows.order(0);
-        order.dedup_by(|next, kept| rows.row(*next).key == rows.row(*kept).key);
+        let order = rows.order(0);
+        let by_key = order.chunk_by(|one, other| rows.row(*one).key == rows.row(*other).key);
+        let last: Vec<(u32, bool)> = by_key.map(|versions| (versions[0], versions.len() > 1)).collect();
         drop(rows);
-        let record = |at| {
+        let record = |(at, was_written): (u32, bool)| {
             let rows = self.read();
-            (rows.row(at).key.clone(), rows.row(at).value.clone())
+            let key = rows.row(at).key.clone();
+            let value = rows.row(at).value.clone();
+            drop(rows);
+            (value.is_some() || !was_written || is_stored(&key)).then_some((key, value))
         };
-        order.into_iter().map(record).collect()
+        last.into_iter().filter_map(record).collect()
     }
 }
 

@@ -5,7 +5,7 @@ use super::versions::Versions;
 use quorate_table::{Bounds, Direction, Rows, TableError, TableId, changed, is_empty};
 use quorate_types::Bytes;
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 /// The rows of successive commits, until they are written to files together.
 #[derive(Clone, Default)]
@@ -89,5 +89,35 @@ impl CommittedState {
             }
         }
         rows
+    }
+}
+
+/// The state of a registered reader. An idle keyspace keeps its last one for ever, so the worker takes its buffers
+/// away.
+pub(super) struct ReaderState(RwLock<CommittedState>);
+
+impl ReaderState {
+    /// `state` must be the newest one.
+    pub(super) fn new(state: CommittedState) -> ReaderState {
+        state.versions.add_reader(state.commit);
+        ReaderState(RwLock::new(state))
+    }
+
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, CommittedState> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Forgets the buffers whose rows are in the files of this reader.
+    pub(super) fn forget_written(&self) {
+        let mut state = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let flushed = state.versions.of(state.commit).flushed;
+        Arc::make_mut(&mut state.buffers).retain(|buffer| buffer.after >= flushed);
+    }
+}
+
+impl Drop for ReaderState {
+    fn drop(&mut self) {
+        let state = self.read();
+        state.versions.remove_reader(state.commit);
     }
 }

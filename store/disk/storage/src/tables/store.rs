@@ -8,13 +8,13 @@
 
 use super::MAX_KEY_BYTES;
 use super::directory::Files;
-use super::state::{Buffer, CommittedState};
+use super::state::{Buffer, CommittedState, ReaderState};
 use super::versions::{Version, Versions};
 use quorate_table::{Batch, TableError};
 use quorate_types::Lock;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ pub(super) struct Store {
     /// The state after the last commit. Locked while a commit is incomplete. Commits add rows to its first buffer.
     newest: Mutex<CommittedState>,
     versions: Arc<Versions>,
+    readers: Mutex<Vec<Weak<ReaderState>>>,
     buffer_bytes: u64,
     /// Whether the first buffer deletes rows.
     has_deletes: AtomicBool,
@@ -78,6 +79,7 @@ impl Store {
             buffer_bytes,
             has_deletes: AtomicBool::new(false),
             work: Mutex::default(),
+            readers: Mutex::default(),
             changed: Condvar::new(),
         }
     }
@@ -85,6 +87,19 @@ impl Store {
     /// The state after the last commit.
     pub(super) fn newest(&self) -> CommittedState {
         self.newest.hold().clone()
+    }
+
+    /// The same, readable until it is dropped.
+    pub(super) fn add_reader(&self) -> Arc<ReaderState> {
+        let reader = Arc::new(ReaderState::new(self.newest()));
+        let mut readers = self.readers.hold();
+        if readers.len() == readers.capacity() {
+            readers.retain(|reader| reader.strong_count() > 0);
+            let alive = readers.len();
+            readers.reserve(alive);
+        }
+        readers.push(Arc::downgrade(&reader));
+        reader
     }
 
     /// Makes all rows of `batch` visible at once.
@@ -162,6 +177,11 @@ impl Store {
         work.failure.clone().map_or(Ok(()), Err)
     }
 
+    /// The memory of its buffers.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.newest().buffers.iter().map(|buffer| buffer.len_bytes()).sum()
+    }
+
     /// Bytes of the files and of the newest rows.
     pub(super) fn len_bytes(&self) -> u64 {
         self.versions.newest().files.len_bytes() + self.newest.hold().buffers[0].len_bytes()
@@ -219,6 +239,8 @@ impl Store {
     /// Forgets the last flushed buffer, too.
     pub(super) fn forget_written(&self) {
         self.newest.hold().forget_written(0);
+        let readers: Vec<_> = self.readers.hold().iter().filter_map(Weak::upgrade).collect();
+        readers.iter().for_each(|reader| reader.forget_written());
     }
 
     /// `files` contain the same rows as the previous ones.

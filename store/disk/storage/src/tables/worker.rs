@@ -21,6 +21,8 @@ const GARBAGE_DIVISOR: u64 = 32;
 const DELETES_INTERVAL: Duration = Duration::from_secs(5);
 /// The last flushed buffer stays in memory for this time, because the next commits often read and replace its rows.
 const FLUSHED_KEPT: Duration = Duration::from_secs(3);
+/// A smaller one may stay, so that the worker needs no thread for that time.
+const IDLE_BUFFER_MAX_BYTES: u64 = 16 << 10;
 /// The number of merge steps before each flush, while flushes outrun merges.
 const CATCH_UP_STEPS: usize = 8;
 /// A flush on a full disk is tried this often before the tables fail. Other threads free space meanwhile.
@@ -99,11 +101,12 @@ impl Worker {
             if self.flushed_at.elapsed() >= DELETES_INTERVAL {
                 self.store.flush_deletes();
             }
-            if !is_busy
-                && !timeout.is_zero()
-                && !has_freed
-                && self.garbage_len_bytes(keeps_flushed) <= self.buffer_bytes / GARBAGE_DIVISOR
-            {
+            let has_buffers =
+                keeps_flushed && self.flushed.iter().any(|buffer| buffer.len_bytes() > IDLE_BUFFER_MAX_BYTES);
+            let may_free = has_freed
+                || has_buffers
+                || self.garbage_len_bytes(keeps_flushed) > self.buffer_bytes / GARBAGE_DIVISOR;
+            if !is_busy && !timeout.is_zero() && !may_free {
                 return Ok(true);
             }
             timeout = if is_busy { Duration::ZERO } else { IDLE_INTERVAL };
@@ -111,7 +114,7 @@ impl Worker {
         Ok(false)
     }
 
-    /// What it may be able to free later, in files and in memory. An idle reader may keep the last buffer.
+    /// What it may be able to free later, in files and in memory. An older reader may keep the last buffer.
     fn garbage_len_bytes(&self, keeps_flushed: bool) -> u64 {
         let buffers =
             self.flushed.iter().rev().skip(usize::from(!keeps_flushed)).map(|buffer| buffer.len_bytes());
@@ -128,7 +131,8 @@ impl Worker {
         }
         let flush = |files: &mut Files, write: WriteFile<'_, _>| {
             for (table, rows) in buffer.iter() {
-                let records: Vec<Record> = rows.last_rows();
+                // A row that has lived only in this buffer needs no tombstone. Locks and queues leave many of these.
+                let records: Vec<Record> = rows.last_rows(|key| !matches!(files.get(table, key), Ok(None)));
                 files.flush(table, &records, write)?;
             }
             Ok(true)

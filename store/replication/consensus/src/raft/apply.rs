@@ -21,6 +21,9 @@ use std::collections::VecDeque;
 
 /// Without a disk to read from, memory keeps up to this many times its usual tail for connected followers.
 const LONGEST_TAIL: usize = 8;
+/// With a log on disk, only this part of the tail stays in memory unless a connected member needs it. A node has
+/// hundreds of groups, and an idle one would keep its tail for ever.
+const IDLE_TAIL_SHARE: usize = 256;
 
 pub(super) struct ApplyQueue {
     emitted: LogIndex,
@@ -158,7 +161,8 @@ impl Raft {
         let config = &self.config;
         let share = |total: usize| if has_others { total / config.log_tail_groups } else { 0 };
         let tail = Budget {
-            len_bytes: share(config.max_log_tail_bytes),
+            len_bytes: share(config.max_log_tail_bytes)
+                / if config.reads_log_from_disk { IDLE_TAIL_SHARE } else { 1 },
             entries: share(config.max_log_tail_entries),
         };
         // Two kinds of entries must stay. After a crash, an applied entry may not be known to be committed again; then
