@@ -10,7 +10,7 @@ use std::time::Duration;
 #[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
 #[serde(rename_all = "kebab-case")]
 pub struct MaintenanceArgs {
-    /// Reject writes that would make the keys and current values of a keyspace larger than this; 0 means no limit
+    /// Reject writes that would make the keys, history and leases of a keyspace larger than this; 0 means no limit
     /// [default: 0]
     #[arg(long, value_name = "BYTES", allow_negative_numbers = true)]
     pub quota_backend_bytes: Option<i64>,

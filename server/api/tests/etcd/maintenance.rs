@@ -143,7 +143,15 @@ async fn a_full_store_takes_deletions_and_then_writes_again() {
     assert_eq!(alarm(&mut client, AlarmAction::Get, AlarmType::None).await, [(me, AlarmType::Nospace)]);
     let status = client.status(pb::StatusRequest {}).await.unwrap().into_inner();
     assert_eq!(status.db_size_quota, 10_000);
-    kv.delete_range(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() }).await.unwrap();
+    let deleted =
+        kv.delete_range(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() }).await.unwrap();
+    check(kv.put(put("e", "")).await, Code::ResourceExhausted, NO_SPACE);
+    kv.compact(pb::CompactionRequest {
+        revision: deleted.into_inner().header.unwrap().revision,
+        physical: true,
+    })
+    .await
+    .unwrap();
     let mut writes = 0;
     while let Err(refused) = kv.put(put("e", "")).await {
         assert_eq!(refused.message(), NO_SPACE);

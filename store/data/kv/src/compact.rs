@@ -51,8 +51,10 @@ impl Store {
             Some(last) if !is_done => last.position.revision.min(Revision(self.meta.compacted.0 - 1)),
             _ => self.meta.compacted,
         };
-        for Obsolete { position, version_key, kept } in slice {
+        for Obsolete { position, version_key, kept, len_bytes } in slice {
             let key = Bytes::copy_from_slice(&position.key());
+            let of_row = kept.as_ref().map_or(key.len() + len_bytes, |kept| len_bytes - kept.len());
+            self.meta.purged_len_bytes += (of_row + version_key.as_ref().map_or(0, Bytes::len)) as u64;
             match kept {
                 None => self.rows.delete_unhashed(row::HISTORY, key),
                 Some(kept) if version_key.is_some() => self.rows.put_unhashed(row::HISTORY, key, kept),
@@ -84,7 +86,7 @@ impl Store {
                 row::put_change(&mut kept, &change.key, change.put, None);
                 kept.into()
             });
-            Ok(Obsolete { position, version_key, kept })
+            Ok(Obsolete { position, version_key, kept, len_bytes: value.len() })
         };
         range.take(rows_max).map(obsolete).collect()
     }
@@ -93,6 +95,8 @@ impl Store {
 /// A history row that is deleted or shortened.
 struct Obsolete {
     position: Position,
+    /// The length of its value.
+    len_bytes: usize,
     /// The key of its index row, if it has a replaced pair.
     version_key: Option<Bytes>,
     /// The row without that pair, if it belongs to the compacted revision.

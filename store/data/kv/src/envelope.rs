@@ -8,12 +8,13 @@
 //! │ 1: kind │ 8 B LE: time ns │ 1: parts │ 25 B: [trace] │ varint: origin, 8 B LE: number  │ [by] │ session │ command: `codec`   │
 //! └─────────┴─────────────────┴──────────┴───────────────┴─────────────────────────────────┴──────┴─────────┴────────────────────┘
 //!
-//! parts    1 trace   2 by a user   4 by a node   8 session   16 budget   32 wall clock   64 catalog: only these parts follow
+//! parts    1 trace   2 by a user   4 by a node   8 session   16 budget   32 wall clock   64 catalog   128 ceiling
 //! by       name | revision of the access rules; nothing for a node
 //! session  session id | number | acknowledged
 //! budget   after the session: response bytes | written bytes | steps
 //! clock    after the budget: milliseconds since 1970
 //! catalog  after the clock: its version
+//! ceiling  after the catalog: bytes
 //! ```
 //!
 //! The *log time* is a clock that the log carries, so that all replicas agree when a lease expires. Only the leader
@@ -42,6 +43,7 @@ const IN_SESSION: u8 = 8;
 const HAS_BUDGET: u8 = 16;
 const HAS_WALL_CLOCK: u8 = 32;
 const HAS_CATALOG: u8 = 64;
+const HAS_CEILING: u8 = 128;
 
 /// Space for everything except keys and values.
 const HEAD_LEN_BYTES: usize = 64;
@@ -67,6 +69,8 @@ pub struct Envelope {
     /// The last version of the catalog that has restricted the keyspace, as the proposing node knows it. See
     /// [`Command::Fence`].
     pub catalog_version: Option<u64>,
+    /// The command is rejected if it makes the store exceed this [limit](crate::Quota::ceiling).
+    pub ceiling: Option<u64>,
     pub command: Command,
 }
 
@@ -93,6 +97,7 @@ impl From<Command> for Envelope {
             budget: None,
             unix_ms: None,
             catalog_version: None,
+            ceiling: None,
             command,
         }
     }
@@ -120,8 +125,14 @@ impl Envelope {
         let budget = if self.budget.is_some() { HAS_BUDGET } else { 0 };
         let clock = if self.unix_ms.is_some() { HAS_WALL_CLOCK } else { 0 };
         let catalog = if self.catalog_version.is_some() { HAS_CATALOG } else { 0 };
+        let ceiling = if self.ceiling.is_some() { HAS_CEILING } else { 0 };
         out.put_u8(
-            by | trace | budget | clock | catalog | if self.session.is_some() { IN_SESSION } else { 0 },
+            by | ceiling
+                | trace
+                | budget
+                | clock
+                | catalog
+                | if self.session.is_some() { IN_SESSION } else { 0 },
         );
         if let Some(trace) = self.trace {
             out.extend_from_slice(&trace.to_bytes());
@@ -136,6 +147,7 @@ impl Envelope {
         some::encode(&self.budget, &mut out);
         some::encode(&self.unix_ms, &mut out);
         some::encode(&self.catalog_version, &mut out);
+        some::encode(&self.ceiling, &mut out);
         self.command.encode(&mut out);
         Bytes::from(out)
     }
@@ -151,9 +163,6 @@ impl Envelope {
         }
         let log_time_ns = u64::from_le_bytes(reader.array()?);
         let parts = reader.u8()?;
-        if parts > (HAS_TRACE | BY_USER | BY_NODE | IN_SESSION | HAS_BUDGET | HAS_WALL_CLOCK | HAS_CATALOG) {
-            return Err(DecodeError::Invalid { field: "parts" });
-        }
         let trace = if parts & HAS_TRACE != 0 {
             let context = TraceContext::from_bytes(&reader.array()?);
             Some(context.ok_or(DecodeError::Invalid { field: "trace context" })?)
@@ -172,9 +181,21 @@ impl Envelope {
         let budget = if parts & HAS_BUDGET != 0 { some::decode(&mut reader)? } else { None };
         let unix_ms = if parts & HAS_WALL_CLOCK != 0 { some::decode(&mut reader)? } else { None };
         let catalog_version = if parts & HAS_CATALOG != 0 { some::decode(&mut reader)? } else { None };
+        let ceiling = if parts & HAS_CEILING != 0 { some::decode(&mut reader)? } else { None };
         let command = reader.read()?;
         reader.finish()?;
-        Ok(Envelope { id, trace, log_time_ns, by, session, budget, unix_ms, catalog_version, command })
+        Ok(Envelope {
+            id,
+            trace,
+            log_time_ns,
+            by,
+            session,
+            budget,
+            unix_ms,
+            catalog_version,
+            ceiling,
+            command,
+        })
     }
 }
 

@@ -16,6 +16,7 @@ use crate::merge::MergeState;
 use crate::meta::BACKUP_KEY;
 use crate::meta::{self, FORMAT, MetaError};
 use crate::meter::{Cost, Meter};
+use crate::quota::{gross_len_bytes, growth_len_bytes};
 use crate::request::{Command, Outcome, Refusal};
 use crate::revision_times::{REVISION_TIMES_KEY, RevisionTimes};
 use crate::session::{self, Admission};
@@ -239,6 +240,11 @@ impl Kv {
         fence.admit(envelope)?;
         merge.admit(store, command)?;
         alarms.admit(command)?;
+        if let Some(ceiling) = envelope.ceiling
+            && growth_len_bytes(command) > ceiling.saturating_sub(gross_len_bytes(&store.meta, leases.len()))
+        {
+            return Err(Refusal::NoSpace.into());
+        }
         match command {
             Command::Put(request) => store.apply_put(request, execution),
             Command::Delete(request) => store.apply_delete(request, execution),

@@ -1,7 +1,8 @@
 //! The numbers of the state machine, in one row that every batch rewrites.
 //!
 //! ```text
-//! format u8 = 2 | applied index | applied term | revision | compacted | purged | log time ns | live bytes | hash u128 LE
+//! format u8 = 2 | applied index | applied term | revision | compacted | purged | log time ns
+//! | live bytes | recorded bytes | purged bytes | hash u128 LE
 //! ```
 
 use crate::row;
@@ -26,6 +27,10 @@ pub(crate) struct Meta {
     pub(crate) log_time_ns: u64,
     /// The size of the keys and rows in `current`.
     pub(crate) live_len_bytes: u64,
+    /// The size of all history rows that were ever added. It is the same on all replicas.
+    pub(crate) recorded_len_bytes: u64,
+    /// The part of that which this replica has deleted.
+    pub(crate) purged_len_bytes: u64,
 }
 
 /// Why the row cannot be used.
@@ -51,6 +56,8 @@ impl Meta {
             purged: Revision(0),
             log_time_ns: 0,
             live_len_bytes: 0,
+            recorded_len_bytes: 0,
+            purged_len_bytes: 0,
         }
     }
 
@@ -77,6 +84,8 @@ impl Meta {
         }
         out.put_varint(self.log_time_ns);
         out.put_varint(self.live_len_bytes);
+        out.put_varint(self.recorded_len_bytes);
+        out.put_varint(self.purged_len_bytes);
         out.extend_from_slice(&hash.0.to_le_bytes());
         (Bytes::from_static(MACHINE_KEY), Bytes::from(out))
     }
@@ -93,6 +102,8 @@ impl Meta {
             purged: Revision(reader.signed()?),
             log_time_ns: reader.varint()?,
             live_len_bytes: reader.varint()?,
+            recorded_len_bytes: reader.varint()?,
+            purged_len_bytes: reader.varint()?,
         };
         reader.finish()?;
         Ok((meta, StateHash(u128::from_le_bytes(hash))))

@@ -3,16 +3,17 @@
 //! **Problem:** if a quota limits the size of the files, an operator must compact and defragment a full store before it
 //! accepts writes again.
 //!
-//! **Idea:** this quota limits only the keys and their newest values, so a deletion frees space at once. A write that
-//! would exceed the quota is rejected. An alarm then makes all members reject such writes. The leader ends the alarm
-//! when the store is smaller than 95 % of the quota.
+//! **Idea:** this quota counts the keys, their history and the leases, so a compaction is enough. A write that would
+//! exceed the quota is rejected. An alarm then makes all members reject such writes. The leader ends the alarm when the
+//! store is smaller than 95 % of the quota.
 //!
-//! The quota is a setting of each member and not part of the state. Replicas agree because the alarm is in the log. So
-//! writes that are in progress when the store becomes full can exceed the quota slightly.
+//! The quota can be a setting of a member, and each replica deletes old history at its own pace. So a write carries a
+//! [ceiling](Quota::ceiling) for a size that all replicas agree on, and concurrent writes cannot exceed it together.
 //!
 //! **Source:** etcd defines which commands count as growth, and their sizes.
 
 use crate::alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
+use crate::meta::Meta;
 use crate::request::{Command, KeyRange, Operation, PutRequest, Refusal, TxnRequest};
 use crate::state::ReadRevision;
 use crate::view::View;
@@ -103,7 +104,20 @@ fn deleted_ranges(view: &View, command: &Command) -> Result<Vec<KeyRange>, Table
     Ok(ranges)
 }
 
-/// The maximum size of the live data of a store; 0 means no limit.
+/// What the quota would count if no history had ever been deleted.
+pub(crate) fn gross_len_bytes(meta: &Meta, leases: usize) -> u64 {
+    meta.live_len_bytes + meta.recorded_len_bytes + LEASE_LEN_BYTES * leases as u64
+}
+
+impl View {
+    /// The size that the quota counts: keys, history and leases.
+    #[must_use]
+    pub fn used_len_bytes(&self) -> u64 {
+        gross_len_bytes(&self.meta, self.indexes.leases.len()).saturating_sub(self.meta.purged_len_bytes)
+    }
+}
+
+/// The maximum size of [a store](View::used_len_bytes); 0 means no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Quota {
     pub len_bytes: u64,
@@ -112,7 +126,13 @@ pub struct Quota {
 impl Quota {
     /// Whether the store is smaller than 95 % of the quota.
     fn has_capacity(self, view: &View) -> bool {
-        self.len_bytes == 0 || view.live_len_bytes() < self.len_bytes - self.len_bytes / 20
+        self.len_bytes == 0 || view.used_len_bytes() < self.len_bytes - self.len_bytes / 20
+    }
+
+    /// The value for [`Envelope::ceiling`](crate::Envelope::ceiling). An older `view` gives a lower one.
+    #[must_use]
+    pub fn ceiling(self, view: &View) -> Option<u64> {
+        (self.len_bytes > 0).then(|| self.len_bytes.saturating_add(view.meta.purged_len_bytes))
     }
 
     /// Checks `command` against the alarms and the quota in `view` before it is proposed.
@@ -125,7 +145,7 @@ impl Quota {
             return Ok(());
         }
         let growth = growth_len_bytes(command);
-        if growth > 0 && view.live_len_bytes().saturating_add(growth) >= self.len_bytes {
+        if growth > 0 && view.used_len_bytes().saturating_add(growth) >= self.len_bytes {
             return Err(Refusal::NoSpace);
         }
         Ok(())
@@ -146,7 +166,7 @@ impl Quota {
         if view.indexes.alarms.has_system_no_space() && self.has_capacity(view) {
             return Some(Command::Alarm(AlarmCommand::Clear));
         }
-        let is_full = self.len_bytes > 0 && view.live_len_bytes() >= self.len_bytes;
+        let is_full = self.len_bytes > 0 && view.used_len_bytes() >= self.len_bytes;
         (is_full && !view.has_alarm(AlarmKind::NoSpace)).then(|| raise(member))
     }
 }

@@ -239,6 +239,7 @@ impl Store {
         let buffer = Bytes::from(out);
         let part = |from: usize, to: usize| buffer.slice(from..to);
         let change = part(change_start, version_start);
+        self.meta.recorded_len_bytes += (buffer.len() - key_start) as u64;
         self.rows.put_unhashed(row::HISTORY, part(key_start, change_start), change.clone());
         if previous.is_some() {
             let sub = row::number_row(u64::from(position.sub));

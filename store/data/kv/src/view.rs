@@ -30,7 +30,7 @@ pub struct View {
     pub(crate) rows: Arc<dyn Snapshot>,
     pub(crate) counts: CountTree,
     pub(crate) indexes: Indexes,
-    meta: Meta,
+    pub(crate) meta: Meta,
     state_hash: StateHash,
     configuration: Bytes,
     len_bytes: u64,
@@ -250,6 +250,12 @@ impl View {
     #[must_use]
     pub fn live_len_bytes(&self) -> u64 {
         self.meta.live_len_bytes
+    }
+
+    /// The size of the history. It decreases shortly after a compaction.
+    #[must_use]
+    pub fn history_len_bytes(&self) -> u64 {
+        self.meta.recorded_len_bytes.saturating_sub(self.meta.purged_len_bytes)
     }
 
     /// The active alarms, sorted by kind and member.

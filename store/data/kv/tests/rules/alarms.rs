@@ -138,7 +138,7 @@ fn the_growth_of_each_command() {
 }
 
 #[test]
-fn a_quota_limits_the_live_data() {
+fn a_quota_limits_the_data_and_its_history() {
     let quota = Quota { len_bytes: 2000 };
     let admit = |kv: &mut Kv, value: usize| {
         let view = kv.commit().unwrap().view;
@@ -160,9 +160,38 @@ fn a_quota_limits_the_live_data() {
     apply(&mut kv, Command::Delete(delete(one("b")))).unwrap();
     assert_eq!(admit(&mut kv, 0), (false, false, None), "the store is not below 95 % yet");
     apply(&mut kv, Command::Delete(delete(one("a")))).unwrap();
+    assert_eq!(admit(&mut kv, 0), (false, false, None), "the history has the values");
+    compact(&mut kv);
     assert_eq!(admit(&mut kv, 0), (false, false, Some(Command::Alarm(AlarmCommand::Clear))));
     clear(&mut kv).unwrap();
-    assert_eq!(admit(&mut kv, 1742), (true, false, None));
+    assert_eq!(admit(&mut kv, 1700), (true, false, None));
     let view = kv.view();
     assert!(Quota::default().admit(&view, &Command::Put(put("k", &"v".repeat(9999)))).is_ok());
+}
+
+fn compact(kv: &mut Kv) {
+    let revision = kv.commit().unwrap().view.revision();
+    apply(kv, Command::Compact { revision }).unwrap();
+    while kv.compact_slice(3).unwrap() {}
+}
+
+#[test]
+fn writes_that_were_admitted_together_do_not_exceed_the_quota_together() {
+    let quota = Quota { len_bytes: 10_000 };
+    let mut kv = empty();
+    for _ in 0..20 {
+        let ceiling = quota.ceiling(&kv.commit().unwrap().view);
+        let write = quorate_kv::Envelope { ceiling, ..Command::Put(put("k", &"v".repeat(1000))).into() };
+        assert_eq!(quorate_kv::Envelope::decode(write.encode()).unwrap(), write);
+        for _ in 0..30 {
+            let (index, term) = kv.applied();
+            kv.apply(index.next(), term, Some(&write)).unwrap();
+        }
+        assert!((8_700..10_000).contains(&kv.commit().unwrap().view.used_len_bytes()));
+        compact(&mut kv);
+        assert!(
+            (1..32).contains(&kv.commit().unwrap().view.history_len_bytes()),
+            "only the last event is left"
+        );
+    }
 }
