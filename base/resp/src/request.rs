@@ -190,6 +190,12 @@ impl RequestParser {
         &mut self.buffer
     }
 
+    /// The memory of the input, and of the positions of the arguments in it.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.buffer.len() + self.arguments.capacity() * size_of::<Range<usize>>()
+    }
+
     /// Copies bytes into the buffer.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);

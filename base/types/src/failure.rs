@@ -93,19 +93,17 @@ pub enum OverQuota {
     Requests(u32),
     /// On each node.
     Connections(u32),
-    Bytes(u64),
 }
 
 impl fmt::Display for OverQuota {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (quota, unit, advice) = match *self {
             OverQuota::Requests(max) => {
-                (max.into(), "requests per second on this node", "send fewer, or raise quota_requests_per_s")
+                (max, "requests per second on this node", "send fewer, or raise quota_requests_per_s")
             }
             OverQuota::Connections(max) => {
-                (max.into(), "connections on this node", "close some, or raise quota_connections")
+                (max, "connections on this node", "close some, or raise quota_connections")
             }
-            OverQuota::Bytes(max) => (max, "bytes", "delete keys, or raise quota_bytes"),
         };
         write!(f, "the keyspace has used its quota of {quota} {unit}, so nothing was done: {advice}")
     }

@@ -14,7 +14,7 @@ use crate::write::{Write, Writer, increment};
 use quorate_redis_data::pubsub::{Message, SubscriberInterest};
 use quorate_redis_data::{
     Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Expiry, Lookups, MemoryMeter,
-    Outcome, RequestLimit, UnixMs, errors,
+    Outcome, RequestLimit, ResourceLimit, UnixMs, errors,
 };
 use quorate_redis_data::{HashSeed, transfer};
 use quorate_resp::Reply;
@@ -76,6 +76,8 @@ pub struct MergedData {
     published: Vec<Message>,
     /// The declared consistency level, for error messages.
     level: &'static str,
+    /// The size up to which clients of this replica can add data.
+    quota_bytes: Option<u64>,
 }
 
 impl MergedData {
@@ -101,6 +103,7 @@ impl MergedData {
             clock: HybridClock::default(),
             published: Vec::new(),
             level,
+            quota_bytes: None,
         }
     }
 
@@ -232,6 +235,9 @@ impl MergedData {
                 let is_long = len_bytes + reply.len_bytes() > SHORT_LEN_BYTES;
                 let checked = is_long.then(|| self.dataset().check_replies(len_bytes + reply.memory_bytes()));
                 checked.and_then(Result::err).unwrap_or(reply)
+            } else if max_bytes < usize::MAX && self.exceeds_quota(std::slice::from_ref(command)) {
+                // A transaction was checked as a whole.
+                ResourceLimit::Memory.refusal()
             } else {
                 self.write(UnixMs(unix_ms), seeds.next_u64(), command, &mut update)?
             };
@@ -241,11 +247,30 @@ impl MergedData {
         Ok(Evaluated { replies, update: self.end(update) })
     }
 
-    /// The error if these commands exceed the budget of one request together. Changes nothing.
+    /// Limits what commands may add. Updates of other replicas are always merged.
+    pub fn set_quota(&mut self, quota_bytes: Option<u64>) {
+        self.quota_bytes = quota_bytes;
+    }
+
+    /// A write cannot be undone here, so its size is estimated. No supported command adds more than its arguments.
+    fn exceeds_quota(&self, commands: &[Command]) -> bool {
+        /// Mostly the merge state, until the update is stable.
+        const ARGUMENT_BYTES: usize = 400;
+        let Some(quota_bytes) = self.quota_bytes else { return false };
+        let adding = commands.iter().filter(|command| command.spec().may_take_memory());
+        let more: usize =
+            adding.map(|command| command.len_bytes() + ARGUMENT_BYTES * command.arguments().len()).sum();
+        more > 0 && self.memory_bytes() + more as u64 > quota_bytes
+    }
+
+    /// The error if these commands together exceed the quota, or the budget of one request. Changes nothing.
     ///
     /// # Panics
     /// If a command's database does not exist.
     pub fn transaction_refusal(&mut self, unix_ms: i64, seed: u64, commands: &[Command]) -> Option<Reply> {
+        if self.exceeds_quota(commands) {
+            return Some(ResourceLimit::Memory.transaction_refusal());
+        }
         let may_exceed =
             commands.len() > 1024 || commands.iter().any(|command| command.spec().may_be_costly());
         may_exceed.then(|| self.registers.dataset_mut().refusal(UnixMs(unix_ms), seed, commands)).flatten()

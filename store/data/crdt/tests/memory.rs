@@ -100,7 +100,8 @@ fn deleted_data_leaves_nothing() {
         let replica = Replica::new().write(shape).stabilize().write(removal).stabilize();
         let rows = rows_since(&replica.tables, &VersionVector::new(), None).unwrap().rows;
         assert_eq!(rows, EMPTY_UPDATE, "{removal}");
-        assert!(freed_bytes(replica.data) <= freed_bytes(dataset) + SLACK_BYTES, "{removal}");
+        let [merged, plain] = [freed_bytes(replica.data), freed_bytes(dataset)];
+        assert!(merged <= plain + SLACK_BYTES, "{removal}: {merged} and {plain}");
     }
 }
 

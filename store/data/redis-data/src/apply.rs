@@ -8,7 +8,7 @@ use crate::database::Database;
 use crate::effect::{Applied, Change, Effect, Expiry};
 use crate::entry::Position;
 use crate::undo_log::UndoLog;
-use crate::value::{Body, Editor, Form, set, sorted_set, string};
+use crate::value::{Body, Editor, Form, Large, set, sorted_set, string};
 
 /// Applies an effect to the databases that it concerns.
 pub(crate) fn apply(databases: &mut [Database], effect: &Effect, undo_log: &mut UndoLog) -> Applied {
@@ -58,7 +58,11 @@ fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog
             } else {
                 None
             };
-            database.put(string::body(key, expiry.after(kept_ms), value, *encoding), undo_log)
+            let mut body = string::body(key, expiry.after(kept_ms), value, *encoding);
+            if let Some(Large::String(text)) = body.large_mut() {
+                text.divide_if_long(|| undo_log.incarnations.begin());
+            }
+            database.put(body, undo_log)
         }
         Change::PutSet { key, members } => {
             let mut body = Body::packed(key, None, Form::Integers, &[]);

@@ -44,11 +44,6 @@ impl Database {
         self.keys.find(key).ok()
     }
 
-    /// Whether the key exists, and its row must be written.
-    pub(crate) fn is_unwritten(&self, key: &[u8]) -> bool {
-        self.find(key).is_some_and(|position| self.keys.is_changed(position))
-    }
-
     #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Option<Entry<'_>> {
         self.find(key).map(|position| self.keys.at(position).entry())

@@ -206,10 +206,19 @@ impl Dataset {
     /// If the state differs from the one that the effect was created for, or the database does not exist.
     pub fn apply(&mut self, effect: &Effect) -> Applied {
         // The last database has the transactions, which stay here.
-        if self.export.is_some() && effect.database <= self.script_database() {
-            return self.apply_and_export(effect);
+        let is_exported = self.export.is_some() && effect.database <= self.script_database();
+        let applied = if is_exported { self.apply_and_export(effect) } else { self.state.apply(effect) };
+        self.dispose();
+        applied
+    }
+
+    #[inline]
+    fn dispose(&mut self) {
+        if let Some(garbage) = self.state.take_discarded()
+            && let Some(meter) = self.budget.meter()
+        {
+            meter.dispose(garbage);
         }
-        self.state.apply(effect)
     }
 
     #[cold]
@@ -269,6 +278,7 @@ impl Dataset {
     /// Forgets everything before `upto`, because it is committed.
     pub fn forget(&mut self, upto: Savepoint) {
         self.state.forget(upto.state);
+        self.dispose();
     }
 
     /// Undoes all effects since `to`, the newest first.
@@ -394,6 +404,12 @@ impl Dataset {
         self.budget.steps()
     }
 
+    /// Counts the time of the scripts of a request that has ended. No budget has charged their instructions.
+    pub fn note_script_time(&self, took: std::time::Duration) {
+        const STEP_NS: u128 = 10;
+        self.budget.note_steps((took.as_nanos() / STEP_NS) as u64);
+    }
+
     /// Checks whether the node may hold replies of this size for one request.
     ///
     /// # Errors
@@ -407,6 +423,10 @@ impl Dataset {
             ))),
             _ => Ok(()),
         }
+    }
+
+    pub(crate) fn write_limits(&mut self) -> &mut WriteLimits {
+        &mut self.write_limits
     }
 
     pub(crate) fn budget(&self) -> &RequestBudget {

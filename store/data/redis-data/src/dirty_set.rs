@@ -127,6 +127,10 @@ impl DirtySet {
         }
     }
 
+    pub(crate) fn has_gone(&self) -> bool {
+        !self.gone.is_empty()
+    }
+
     /// Returns the names of rows to delete, and clears them.
     pub(crate) fn take_gone(&mut self) -> Vec<Box<[u8]>> {
         std::mem::take(&mut self.gone)

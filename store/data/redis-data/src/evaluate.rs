@@ -114,6 +114,18 @@ impl Dataset {
     /// # Panics
     /// If the command's database does not exist.
     pub fn evaluate(&mut self, now: UnixMs, seed: u64, command: &Command) -> Evaluated {
+        let commands = std::slice::from_ref(command);
+        if !self.must_measure(commands) {
+            return self.evaluate_unmeasured(now, seed, command);
+        }
+        match self.measured(commands, |dataset| Some(dataset.evaluate_unmeasured(now, seed, command))) {
+            Ok(evaluated) => evaluated.expect("a command has an outcome"),
+            Err(limit) => Evaluated::without_effects(limit.refusal()),
+        }
+    }
+
+    #[inline]
+    fn evaluate_unmeasured(&mut self, now: UnixMs, seed: u64, command: &Command) -> Evaluated {
         let mut effects = Vec::new();
         self.budget().begin();
         let tried = self.run(now, seed, command, &mut effects);
@@ -150,9 +162,24 @@ impl Dataset {
         if !transaction.watched.iter().all(is_as_seen) {
             return Some(Evaluated::without_effects(Reply::NullArray));
         }
+        let commands = &transaction.commands;
+        let evaluate = |dataset: &mut Dataset| dataset.evaluate_together(now, seed, commands, len_max_bytes);
+        if !self.must_measure(commands) {
+            return evaluate(self);
+        }
+        self.measured(commands, evaluate)
+            .unwrap_or_else(|limit| Some(Evaluated::without_effects(limit.transaction_refusal())))
+    }
+
+    fn evaluate_together(
+        &mut self,
+        now: UnixMs,
+        seed: u64,
+        commands: &[Command],
+        len_max_bytes: usize,
+    ) -> Option<Evaluated> {
         self.budget().begin();
-        let result =
-            self.atomically(|dataset| dataset.run_all(now, seed, &transaction.commands, len_max_bytes));
+        let result = self.atomically(|dataset| dataset.run_all(now, seed, commands, len_max_bytes));
         self.end_request();
         result.map_or_else(|failure| failure.map(|failure| Evaluated::without_effects(failure.into())), Some)
     }

@@ -3,8 +3,9 @@
 //! **Problem:** whoever chooses the keys or members of an application can choose thousands with one hash. Each lookup
 //! then compares all of them. **Idea:** without the seed, nobody knows which names collide.
 //!
-//! **Invariant:** only cursors and the order of scans depend on the seed. Replicas have the same one, so that a scan can
-//! continue on another node. Source: Crosby and Wallach, *Denial of Service via Algorithmic Complexity Attacks* (2003).
+//! **Invariant:** only cursors and the order of scans depend on the seed. Replicas have the same one, so that a scan
+//! can continue on another node. Source: Crosby and Wallach, *Denial of Service via Algorithmic Complexity Attacks*
+//! (2003).
 
 use sha1::{Digest, Sha1};
 use std::hash::{BuildHasher, Hasher};

@@ -94,7 +94,7 @@ struct Share {
     /// What replicas compare: the digest of the name, the digest and form of the value, and the expiry.
     row: Option<[u8; 32]>,
     memory_bytes: usize,
-    /// The size of a string, which is one row. A change of a large collection only writes the changed elements.
+    /// The part of a string that must be written. Collections do not count.
     text_len_bytes: usize,
     expiries_ms: [Option<i64>; 2],
     is_service: bool,
@@ -118,7 +118,7 @@ impl Share {
         let words = [digest::of(name), content.digest(), kind, expires_at_ms.unwrap_or(0) as u64];
         let mut row = [0; 32];
         row.copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
-        let text_len_bytes = if let Value::String(text) = content.value() { text.bytes().len() } else { 0 };
+        let text_len_bytes = content.copied_len_bytes();
         let expiries_ms = expiries_ms(opened);
         Share {
             row: Some(row),
@@ -390,6 +390,12 @@ impl Keys {
         self.moved(last, position);
         self.lens[usize::from(position.bucket)] -= 1;
         self.len -= 1;
+        // Without a leader, no `save` frees the buckets. A few are kept for the next keys.
+        if self.len == 0 && self.tables().count() > BUCKETS / 4 {
+            self.buckets
+                .iter_mut()
+                .for_each(|bucket| drop(bucket.take_if(|bucket| !bucket.table.has_gone())));
+        }
         record
     }
 

@@ -42,6 +42,7 @@ mod eviction;
 mod eviction_policy;
 mod failure;
 mod functions;
+mod growth;
 mod hash_seed;
 mod incarnation;
 mod inspect;

@@ -214,6 +214,10 @@ impl<T: Named> NameTable<T> {
         }
     }
 
+    pub(crate) fn has_gone(&self) -> bool {
+        self.dirty_set.has_gone()
+    }
+
     /// Takes the names whose rows must be deleted, before [`NameTable::save`] writes the others.
     pub(crate) fn take_gone(&mut self) -> Vec<Box<[u8]>> {
         self.dirty_set.take_gone()

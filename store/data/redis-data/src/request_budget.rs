@@ -32,9 +32,12 @@ const UNMETERED_BYTES: usize = 128 << 10;
 /// The minimum size of each reservation from the meter.
 const RESERVATION_MIN_BYTES: usize = 1 << 20;
 
+/// Beyond its limit, a request may use the free memory of the node, divided by this.
+const FREE_SHARE: u64 = 4;
+
 static TOO_MUCH_MEMORY: Failure = Failure::fixed(
-    "ERR nothing was done: the request needs more than 256 MiB of memory. Use SCAN commands, smaller ranges or \
-     counts, or fewer commands in one transaction or script",
+    "ERR nothing was done: the request needs more than 256 MiB of memory, and more than a quarter of what is free. \
+     Use SCAN commands, smaller ranges or counts, or fewer commands in one transaction or script",
 );
 static TOO_MUCH_WORK: Failure = Failure::fixed(
     "ERR nothing was done: the request needs too much work. Use SCAN commands, fewer keys, or fewer commands in one \
@@ -354,11 +357,14 @@ impl RequestBudget {
 
     #[cold]
     fn reserve(&self, all_bytes: usize) -> Result<(), Failure> {
-        if all_bytes > self.limit.memory_bytes {
+        let process = self.meter.as_ref().and_then(|meter| meter.last_measured());
+        let share_bytes = process.map_or(0, |process| process.max.saturating_sub(process.used) / FREE_SHARE);
+        let max_bytes = self.limit.memory_bytes.max(usize::try_from(share_bytes).unwrap_or(usize::MAX));
+        if all_bytes > max_bytes {
             return Err(self.refuse(&TOO_MUCH_MEMORY));
         }
         let granted = self.granted_bytes.get();
-        let more = (all_bytes - granted).max(RESERVATION_MIN_BYTES).min(self.limit.memory_bytes - granted);
+        let more = (all_bytes - granted).max(RESERVATION_MIN_BYTES).min(max_bytes - granted);
         self.granted_bytes.set(granted + more);
         let Some(meter) = &self.meter else { return Ok(()) };
         // The measurement includes the memory that this request has already used.

@@ -70,7 +70,7 @@ fn move_back(edit: &mut Edit<'_>, name: &str, element: &Bytes) -> Result<bool, F
     let key = edit.argument(1).clone();
     let to = edit.argument(2).clone();
     edit.view().list(&key)?;
-    let is_there = |list: List<'_>| list.iter_from(onto).next() == Some(&element[..]);
+    let is_there = |list: List<'_>| list.iter_from(onto).next().as_deref() == Some(&element[..]);
     // If the list's only element was moved within the list, it is already in the right position.
     let is_moved = |list: &List<'_>| is_there(*list) && (key != to || list.len() > 1);
     if edit.view().list(&to)?.filter(is_moved).is_none() {

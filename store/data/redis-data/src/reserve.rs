@@ -16,7 +16,7 @@ use crate::value::{Element, Value};
 use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
 
-/// From this size on, the copy of a string that is written to disk (its *row*) counts as needed memory.
+/// From this size on, the part of a string that is copied to write it counts as needed memory.
 const LONG_LEN_BYTES: usize = 1 << 20;
 /// The charge for an effect includes a copy of a shorter string.
 const COPIED_MIN_BYTES: usize = 256;
@@ -73,11 +73,7 @@ impl Edit<'_> {
         }
         let new_len = end.max(len);
         let more = end.saturating_sub(len);
-        let copied = match new_len {
-            ..LONG_LEN_BYTES => 0,
-            _ if self.dataset.database(self.database).is_unwritten(key) => more,
-            _ => new_len,
-        };
+        let copied = if new_len < LONG_LEN_BYTES { 0 } else { more.max(count) };
         // If a reply still refers to the string, the change copies it.
         if len >= COPIED_MIN_BYTES
             && let Some(Value::String(text)) = self.view().peek(key).map(|entry| entry.value)

@@ -241,6 +241,13 @@ impl ReplicatedState {
         Position { steps: self.undo_log.len(), next_incarnation: self.undo_log.incarnations.next() }
     }
 
+    /// Large data that was deleted for good since the last call.
+    #[inline]
+    pub(crate) fn take_discarded(&mut self) -> Option<Box<dyn Send>> {
+        let discarded = &mut self.undo_log.discarded;
+        if discarded.is_empty() { None } else { Some(Box::new(std::mem::take(discarded))) }
+    }
+
     pub(crate) fn has_large_to_forget(&self) -> bool {
         self.undo_log.has_large()
     }

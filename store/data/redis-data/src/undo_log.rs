@@ -63,6 +63,17 @@ impl Before {
         }
     }
 
+    fn is_slow_to_free(&self) -> bool {
+        match self {
+            Before::Present(Record { body, .. }) | Before::Value(body) => {
+                body.is_large()
+                    && body.memory_bytes() > LARGE_BYTES
+                    && !matches!(body.value(), value::Value::String(_))
+            }
+            other => matches!(other, Before::Keys(_)),
+        }
+    }
+
     /// Whether an undo restores parts that have rows, and does not mark all of them as changed.
     fn is_restored_unmarked(&self) -> bool {
         match self {
@@ -83,6 +94,8 @@ pub(crate) struct UndoLog {
     /// Short values of steps that were just forgotten. The next changes free them, on the thread that allocates: a
     /// commit arrives on another one, which would take their memory out of that thread's cache.
     garbage: VecDeque<Step>,
+    /// Large data that no undo needs. Freeing millions of elements takes too long for a request to wait.
+    pub(crate) discarded: Vec<Before>,
     /// The number of steps up to the last one with large data.
     upto_large: u64,
     /// The same for the last one that is [restored unmarked](Before::is_restored_unmarked).
@@ -172,6 +185,8 @@ impl UndoLog {
                 self.upto_collection = upto;
             }
             steps.push_back(Step { database, position, version, before });
+        } else {
+            self.discarded.extend(Some(before()).filter(Before::is_slow_to_free));
         }
     }
 
@@ -205,6 +220,10 @@ impl UndoLog {
     pub(crate) fn forget(&mut self, upto: u64) {
         let Some(steps) = &mut self.steps else { return };
         let count = upto.saturating_sub(self.forgotten).min(steps.len() as u64);
+        if self.upto_large > self.forgotten {
+            let slow = steps.range_mut(..count as usize).filter(|step| step.before.is_slow_to_free());
+            self.discarded.extend(slow.map(|step| std::mem::replace(&mut step.before, Before::Absent)));
+        }
         let kept = if self.upto_allocated > self.forgotten { 0 } else { GARBAGE_MAX - self.garbage.len() };
         self.garbage.extend(
             steps.drain(..count as usize).take(kept).filter(|step| matches!(step.before, Before::Value(_))),

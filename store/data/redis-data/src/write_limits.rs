@@ -38,6 +38,9 @@ pub trait MemoryMeter: fmt::Debug + Send + Sync {
     /// Ends the reservations of a request, which has made the data of a shard grow by `grown_bytes`.
     fn release(&self, _len_bytes: u64, _grown_bytes: u64) {}
 
+    /// Frees large data that was deleted. Another thread may do that.
+    fn dispose(&self, _garbage: Box<dyn Send>) {}
+
     /// How much of their declared size the caches may use. This is cheap.
     fn cache_share(&self) -> CacheShare {
         CacheShare::FULL
@@ -65,6 +68,8 @@ pub(crate) struct WriteLimits {
     unmeasured_bytes: u64,
     /// The largest size of the data so far. The process keeps the memory of deleted data, and uses it again.
     most_bytes: u64,
+    /// The size of the data when commands began to say that their node is full.
+    pub(crate) full_at_bytes: Option<u64>,
     /// The size of the data before the current log entry.
     before_bytes: u64,
     /// The remaining capacity of the current log entry.
@@ -77,6 +82,7 @@ impl Default for WriteLimits {
             eviction: None,
             unmeasured_bytes: 0,
             most_bytes: 0,
+            full_at_bytes: None,
             before_bytes: 0,
             entry_len_bytes: usize::MAX,
         }

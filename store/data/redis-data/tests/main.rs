@@ -1,6 +1,7 @@
 //! All integration tests of this crate. One program is built faster than one for each file.
 
 mod codec;
+mod costs;
 mod document;
 mod eviction;
 mod field_expiry;

@@ -131,7 +131,7 @@ impl Cluster {
                 payload: id.to_string().into(),
             };
             let (nodes, mut count) = broker.publish(&message);
-            nodes.iter().for_each(|node| self.nodes[node].deliver(&message));
+            nodes.iter().for_each(|node| _ = self.nodes[node].publish(&message));
             for (client, topics) in self.clients.values() {
                 let received = std::mem::take(&mut *client.received.lock().unwrap());
                 let selects = |topic: &&Topic| {

@@ -33,7 +33,7 @@ fn every_kind() -> Dataset {
         "SADD members x 1".to_owned(),
         format!("SADD many{}", numbers("m", 129)),
         "RPUSH short a b a".to_owned(),
-        format!("RPUSH long{}", numbers("e", 130)),
+        format!("RPUSH long{}", numbers("e", 260)),
         "LPUSH long first".to_owned(),
         "COPY short short DB 2".to_owned(),
     ];
@@ -126,7 +126,7 @@ fn format_3_is_what_it_was() {
         assert_eq!(dataset.databases(), 3, "a dataset keeps the databases that it has");
         dataset.check_invariants();
     };
-    check("rows-3.txt", every_kind, 0x3421_7be0_be98_ec52_dd9d_a1e9_e36d_c64e);
+    check("rows-3.txt", every_kind, 0x61de_9933_b4dd_e179_84e5_2595_5c53_fd8e);
     check("rows-3-sorted-sets.txt", sorted_sets, 0xb2f7_2946_7a88_9d25_10b6_9929_ecb3_7e04);
     check("rows-3-streams.txt", streams, 0xc902_1ec8_e86f_9fb4_45fa_5ff4_055f_f5ab);
 }

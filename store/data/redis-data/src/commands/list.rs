@@ -6,7 +6,7 @@ use crate::effect::Change;
 use crate::failure::Failure;
 use crate::request_budget::STEP_LEN_BYTES;
 use crate::spec::CommandResult;
-use crate::value::{End, List};
+use crate::value::{Element, End, List};
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -28,10 +28,11 @@ fn find<'a>(
     count: usize,
     value: &'a Bytes,
 ) -> impl Iterator<Item = usize> + use<'a> {
-    let steps =
-        |element: &&[u8]| 1 + if element.len() == value.len() { value.len() / STEP_LEN_BYTES } else { 0 };
+    let steps = |element: &Element<'_>| {
+        1 + if element.len() == value.len() { value.len() / STEP_LEN_BYTES } else { 0 }
+    };
     let elements = view.budget().metered(list.iter_from(end).take(count), steps);
-    elements.enumerate().filter(move |(_, element)| *element == &value[..]).map(|(distance, _)| distance)
+    elements.enumerate().filter(move |(_, element)| **element == value[..]).map(|(distance, _)| distance)
 }
 
 /// Pushes the values after the key. Returns the new length.
@@ -55,7 +56,7 @@ pub(crate) fn lindex(view: &View<'_>) -> CommandResult {
     let index = resolve_index(integer(view.argument(2))?, list.len());
     view.budget().spend(steps_to(index, list.len()))?;
     let element = usize::try_from(index).ok().and_then(|index| list.at(index));
-    Ok(element.map(|element| view.budget().copy(element)).transpose()?.into())
+    Ok(element.map(|element| view.budget().copy(&element)).transpose()?.into())
 }
 
 pub(crate) fn lset(edit: &mut Edit<'_>) -> CommandResult {
@@ -79,7 +80,7 @@ pub(crate) fn lrange(view: &View<'_>) -> CommandResult {
     let mut elements = Vec::with_capacity(len);
     for element in list.range(start, len) {
         view.budget().allocate(element.len())?;
-        elements.push(Reply::Bulk(Bytes::copy_from_slice(element)));
+        elements.push(Reply::Bulk(Bytes::copy_from_slice(&element)));
     }
     Ok(Reply::Array(elements))
 }

@@ -15,7 +15,7 @@ fn take(edit: &mut Edit<'_>, key: &Bytes, end: End, count: usize) -> Result<Vec<
     let list = edit.view().list(key)?;
     edit.budget().allocate_elements(list.map_or(0, |list| list.len().min(count)))?;
     let taken = list.into_iter().flat_map(|list| list.iter_from(end)).take(count);
-    let taken = taken.map(|element| edit.budget().copy(element)).collect::<Result<Vec<_>, _>>()?;
+    let taken = taken.map(|element| edit.budget().copy(&element)).collect::<Result<Vec<_>, _>>()?;
     if !taken.is_empty() {
         edit.make(Change::Pop { key: key.clone(), end, count: taken.len() });
     }
@@ -73,7 +73,7 @@ fn shift(edit: &mut Edit<'_>, from: End, onto: End) -> Result<Option<Bytes>, Fai
 
 fn list_first(edit: &Edit<'_>, key: &Bytes) -> Result<Bytes, Failure> {
     let first = edit.view().list(key)?.and_then(|list| list.at(0));
-    edit.budget().copy(first.expect("a list that is there has an element"))
+    edit.budget().copy(&first.expect("a list that is there has an element"))
 }
 
 /// The ends in `LMOVE` and `BLMOVE`.

@@ -133,7 +133,7 @@ fn elements(view: &View<'_>) -> Result<(Vec<Bytes>, bool), Failure> {
     Ok(match view.entry(view.argument(1)).map(|entry| entry.value) {
         None => (Vec::new(), true),
         Some(Value::List(list)) => {
-            (list.iter().map(|element| budget.copy(element)).collect::<Result<_, _>>()?, true)
+            (list.iter().map(|element| budget.copy(&element)).collect::<Result<_, _>>()?, true)
         }
         Some(Value::Set(set)) => (budget.collect_members(set.iter())?, false),
         Some(Value::SortedSet(set)) => {

@@ -42,7 +42,7 @@ impl Held<'_> {
             }
             Value::List(list) => {
                 begin(Kind::List, list.len())?;
-                list.iter().try_for_each(|element| writer.part(Part::Element(element)))
+                list.iter().try_for_each(|element| writer.part(Part::Element(&element)))
             }
             // Redis adds members faster if the best one comes first.
             Value::SortedSet(set) => {

@@ -10,6 +10,7 @@ use quorate_resp::GlobMatcher;
 use quorate_types::{Bytes, GroupId, NodeId, Time};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// A message on its way to a subscriber.
@@ -30,6 +31,31 @@ impl<'a> Delivery<'a> {
     /// The bytes that a client receives. There are two formats, and each is encoded only once for all subscribers.
     pub fn encoded(&self, is_second: bool, encode: impl FnOnce(&Delivery<'a>) -> Vec<u8>) -> &Bytes {
         self.encoded[usize::from(is_second)].get_or_init(|| encode(self).into())
+    }
+}
+
+/// The work of one call of [`Broker::advance`], and what costs as much as a delivery.
+const DELIVERIES_PER_CALL: usize = 1024;
+const COMPARISONS_PER_DELIVERY: usize = 256;
+const BYTES_PER_DELIVERY: usize = 1024;
+
+/// The progress of one message. By default, the clients of this node get it.
+#[derive(Default)]
+pub struct Fanout {
+    /// The other nodes with subscribers.
+    pub nodes: BTreeSet<NodeId>,
+    /// The deliveries on all nodes.
+    pub count: usize,
+    only_counts: bool,
+    last_pattern: Option<Bytes>,
+    matcher: GlobMatcher,
+}
+
+impl Fanout {
+    /// No client gets the message.
+    #[must_use]
+    pub fn counting() -> Fanout {
+        Fanout { only_counts: true, ..Fanout::default() }
     }
 }
 
@@ -138,43 +164,55 @@ impl Broker {
         result
     }
 
-    /// The topics that select a message.
-    fn selecting<'a>(
-        &'a self,
-        message: &'a Message,
-    ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a TopicSubscribers)> {
+    /// Continues to find the subscribers of a message, for less than a millisecond. Returns whether it is done.
+    /// Subscriptions may change between two calls.
+    pub fn advance(&self, message: &Message, fanout: &mut Fanout) -> bool {
         let named = |kind| self.topics.get(&(message.keyspace, kind));
-        let same = named(message.kind).and_then(|named| named.get(&message.channel));
-        let patterns = named(Kind::Pattern).filter(|_| message.kind == Kind::Channel).into_iter().flatten();
-        let mut matcher = GlobMatcher::default();
-        let matching = patterns.filter(move |(pattern, _)| matcher.matches(pattern, &message.channel));
-        same.into_iter()
-            .map(|subscribers| (None, subscribers))
-            .chain(matching.map(|(name, subscribers)| (Some(name), subscribers)))
-    }
-
-    /// Delivers a message from another node to the clients of this node.
-    pub fn deliver(&self, message: &Message) {
-        self.selecting(message).for_each(|(pattern, subscribers)| subscribers.deliver(message, pattern));
-    }
-
-    /// Delivers a message of this node's client. Returns the other nodes that must deliver it too, and how many times
-    /// it is delivered in total.
-    pub fn publish(&self, message: &Message) -> (BTreeSet<NodeId>, usize) {
-        let mut nodes = BTreeSet::new();
-        let mut count = 0;
-        for (pattern, subscribers) in self.selecting(message) {
-            subscribers.deliver(message, pattern);
-            nodes.extend(self.reachable(subscribers).map(|(node, _)| node));
-            count += self.clients(subscribers);
+        if fanout.last_pattern.is_none()
+            && let Some(subscribers) = named(message.kind).and_then(|named| named.get(&message.channel))
+        {
+            self.visit(message, None, subscribers, fanout);
         }
-        (nodes, count)
+        let Some(patterns) = named(Kind::Pattern).filter(|_| message.kind == Kind::Channel) else {
+            return true;
+        };
+        let mut work = 0;
+        for (pattern, subscribers) in patterns
+            .range((fanout.last_pattern.take().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+        {
+            work += 1 + pattern.len().saturating_mul(message.channel.len()) / COMPARISONS_PER_DELIVERY;
+            if fanout.matcher.matches(pattern, &message.channel) {
+                self.visit(message, Some(pattern), subscribers, fanout);
+                work += subscribers.clients.len() + message.payload.len() / BYTES_PER_DELIVERY;
+            }
+            if work >= DELIVERIES_PER_CALL {
+                fanout.last_pattern = Some(pattern.clone());
+                return false;
+            }
+        }
+        true
     }
 
-    /// How many times a message would be delivered.
-    #[must_use]
-    pub fn count(&self, message: &Message) -> usize {
-        self.selecting(message).map(|(_, subscribers)| self.clients(subscribers)).sum()
+    fn visit(
+        &self,
+        message: &Message,
+        pattern: Option<&Bytes>,
+        subscribers: &TopicSubscribers,
+        fanout: &mut Fanout,
+    ) {
+        if !fanout.only_counts {
+            subscribers.deliver(message, pattern);
+        }
+        fanout.nodes.extend(self.reachable(subscribers).map(|(node, _)| node));
+        fanout.count += self.clients(subscribers);
+    }
+
+    /// Delivers a message to the clients of this node at once. Returns the other nodes with subscribers, and the number
+    /// of all deliveries.
+    pub fn publish(&self, message: &Message) -> (BTreeSet<NodeId>, usize) {
+        let mut fanout = Fanout::default();
+        while !self.advance(message, &mut fanout) {}
+        (fanout.nodes, fanout.count)
     }
 
     /// The subscribers on all connected nodes.
@@ -278,7 +316,7 @@ impl Broker {
         self.exchange.set_connected(now, nodes);
     }
 
-    /// Handles a message of another node about its subscribers. Published messages are for [`Broker::deliver`].
+    /// Handles a message of another node about its subscribers. Published messages are for [`Broker::advance`].
     pub fn on_message(
         &mut self,
         now: Time,

@@ -26,7 +26,7 @@ mod topic;
 mod tracked_keys;
 mod wire;
 
-pub use broker::{Broker, Delivery, Subscriber};
+pub use broker::{Broker, Delivery, Fanout, Subscriber};
 pub use change_feed::{FeedMessage, SILENCE};
 pub use change_reporter::ChangeReporter;
 pub use exchange::{Pause, PeerMessage, Setting};

@@ -23,6 +23,7 @@
 //!
 //! kind of value               content                                    part             its value
 //! 1 to 3 string               bytes to the end
+//! 4 string from 128 KiB on    incarnation | kind 1 to 3 | length         number u16       16 KiB of it
 //! 10, 11, 13, 14 small hash   as in memory, see `value/hash.rs`
 //! 12 large hash               incarnation                                field            expires u8 | [ms] | value
 //! 20, 21, 23 small set        as in memory, see `value/set.rs`
@@ -94,11 +95,16 @@ pub(crate) fn stage(
     let mut capacity = granted;
     let generation = pages.generation();
     databases.iter_mut().for_each(|database| database.keys_mut().carry(generation, &mut capacity));
+    // A generation begins after many deletes, and visits all keys. So it also defragments the memory.
+    let defragments = pages.needs_older();
     let mut writer = Writer::new(pages, batch);
     for database in databases.iter_mut() {
         let incarnation = database.keys().incarnation();
         database.keys_mut().take_gone().for_each(|key| writer.put(Kind::KeyGone, incarnation, &key, None));
         database.keys_mut().save(generation, |body| {
+            if defragments {
+                body.reallocate();
+            }
             let opened = body.open();
             writer.put_key(incarnation, opened.name, |out| put_entry(opened, out));
             let Some(parts) = body.parts_mut() else { return true };

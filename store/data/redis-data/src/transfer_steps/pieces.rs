@@ -5,7 +5,7 @@ use crate::entry::UnixMs;
 use crate::inspect::Held;
 use crate::transfer::Summary;
 use crate::value::digest::{self, link, under};
-use crate::value::{Field, GroupChange, Stream, StreamChange, StreamGroup, StreamId, Value};
+use crate::value::{Element, Field, GroupChange, Stream, StreamChange, StreamGroup, StreamId, Value};
 use bytes::Bytes;
 use quorate_types::bug;
 use quorate_types::codec::Codec;
@@ -51,7 +51,7 @@ pub(super) fn whole(held: Held<'_>, now: UnixMs, out: &mut Vec<Change>) {
         Value::Set(set) => put_members(&key, set.iter(), out),
         Value::List(list) => {
             let end = crate::value::End::Right;
-            let values = list.iter().map(Bytes::copy_from_slice);
+            let values = list.iter().map(Element::to_bytes);
             in_portions(values, Bytes::len, |values| {
                 out.push(Change::Push { key: key.clone(), end, values });
             });
@@ -225,7 +225,7 @@ fn content_digest(value: Value<'_>) -> u64 {
         Value::String(text) => digest::of(text.bytes()),
         Value::Hash(hash) => hash.fields().map(of_field).fold(0, u64::wrapping_add),
         Value::Set(set) => set.iter().map(|member| digest::of(&member)).fold(0, u64::wrapping_add),
-        Value::List(list) => list.iter().fold(0, under),
+        Value::List(list) => list.iter().fold(0, |sum, element| under(sum, &element)),
         Value::SortedSet(set) => {
             // A zero has two signs, and a keyspace without a leader keeps only one of them.
             let bits = |score: quorate_ranking::Score| match score.get().to_bits() {

@@ -209,18 +209,29 @@ impl Body {
         other
     }
 
+    /// Moves it to new memory, without its parts. After deletes, few values are left in each page of the allocator, and
+    /// only values of the same size could use the rest.
+    pub(crate) fn reallocate(&mut self) {
+        if let Some(Large::String(text)) = self.large_mut() {
+            text.reallocate();
+        }
+        if self.open().content.parts().is_none() {
+            *self = self.clone();
+        }
+    }
+
     pub(crate) fn is_large(&self) -> bool {
         matches!(self.0, Layout::Large(_))
     }
 
-    fn large_mut(&mut self) -> Option<&mut Large> {
+    pub(crate) fn large_mut(&mut self) -> Option<&mut Large> {
         if let Layout::Large(large) = &mut self.0 { Some(&mut large.value) } else { None }
     }
 
     /// The parts of the value, if they have their own rows.
     pub(crate) fn parts_mut(&mut self) -> Option<&mut dyn Parts> {
         Some(match self.large_mut()? {
-            Large::String(_) => return None,
+            Large::String(text) => text.has_parts().then_some(text)?,
             Large::Hash(table) | Large::Set(table) => &mut **table,
             Large::List(chunks) => &mut **chunks,
             Large::SortedSet(ranked) => &mut **ranked,
@@ -260,7 +271,7 @@ impl<'a> Content<'a> {
     pub(crate) fn parts(self) -> Option<&'a dyn Parts> {
         let Content::Large(large) = self else { return None };
         Some(match large {
-            Large::String(_) => return None,
+            Large::String(text) => text.has_parts().then_some(text)?,
             Large::Hash(table) | Large::Set(table) => &**table,
             Large::List(chunks) => &**chunks,
             Large::SortedSet(ranked) => &**ranked,

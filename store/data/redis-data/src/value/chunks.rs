@@ -107,11 +107,7 @@ impl Chunks {
     pub(crate) fn push(&mut self, end: End, element: &[u8]) {
         let outermost = self.outermost(end).map(|at| &self.all[at]);
         if !outermost.is_some_and(|numbered| numbered.chunk.has_capacity(element.len())) {
-            let next = |numbered: &Numbered| {
-                if end == End::Left { numbered.number - STEP } else { numbered.number + STEP }
-            };
-            let new = Numbered::new(outermost.map_or(FIRST, next), Chunk::default());
-            if end == End::Left { self.all.push_front(new) } else { self.all.push_back(new) }
+            self.push_chunk(end, Chunk::default());
         }
         let at = self.outermost(end).expect("there is a chunk");
         let Numbered { chunk, is_changed, .. } = &mut self.all[at];
@@ -120,6 +116,42 @@ impl Chunks {
         self.len += 1;
         self.len_bytes += chunk.len_bytes();
         *is_changed = true;
+    }
+
+    pub(super) fn push_chunk(&mut self, end: End, chunk: Chunk) {
+        let next = |at: usize| {
+            if end == End::Left { self.all[at].number - STEP } else { self.all[at].number + STEP }
+        };
+        let number = self.outermost(end).map_or(FIRST, next);
+        self.len += chunk.len();
+        self.len_bytes += chunk.len_bytes();
+        if end == End::Left {
+            let rest = std::mem::replace(&mut self.sequence, chunk.sequence());
+            self.sequence.append(rest);
+            self.all.push_front(Numbered::new(number, chunk));
+        } else {
+            self.sequence.append(chunk.sequence());
+            self.all.push_back(Numbered::new(number, chunk));
+        }
+    }
+
+    /// Removes the chunks that lie within `count` elements of an end, without reading them. Returns the outermost
+    /// first.
+    pub(super) fn pop_chunks(&mut self, end: End, mut count: usize) -> Vec<Chunk> {
+        let mut gone = Vec::new();
+        // The new digest takes a step for each chunk that stays.
+        if count < self.all.len() {
+            return gone;
+        }
+        while let Some(at) = self.outermost(end).filter(|at| self.all[*at].chunk.len() <= count) {
+            let chunk = std::mem::take(&mut self.all[at].chunk);
+            count -= chunk.len();
+            self.len -= chunk.len();
+            gone.push(chunk);
+            self.drop_empty(at);
+        }
+        self.put_together();
+        gone
     }
 
     /// Removes up to `count` elements. `each` gets them, the outermost first.

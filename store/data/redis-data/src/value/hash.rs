@@ -3,11 +3,12 @@
 //! A small hash is packed in the order of insertion, which Redis shows. A large one is a [`Table`].
 //!
 //! ```text
-//! field   2 × length of the name, +1 with an expiry (varint) | name | length (varint) | value | [expiry i64]
+//! field   2 × length of the name, +1 with an expiry (varint) | name | length (varint) | `compact` value | [expiry i64]
 //! ```
 //!
 //! As with keys, only an effect removes an expired field. Until then, [`Hash::at_time`] hides it.
 
+use super::compact::{compact, expand};
 use super::field::Expiry;
 use super::field::{Field, Fields};
 use super::packed::{Element, PACKED_LEN_MAX_BYTES, Walk, are_distinct, is_same};
@@ -36,6 +37,12 @@ fn locate(content: &[u8], is_it: impl Fn(Field<'_>) -> bool) -> Result<(Range<us
     }
 }
 
+/// A packed field with the value that clients see.
+#[inline]
+fn expanded(field: Field<'_>) -> Field<'_> {
+    Field { value: expand(field.value.as_slice()), ..field }
+}
+
 impl Form {
     fn of_hash(is_loose: bool, expires: bool) -> Form {
         match (is_loose, expires) {
@@ -58,7 +65,7 @@ impl Form {
 pub(super) fn is_valid(form: Form, content: &[u8]) -> bool {
     let mut fields = Fields(content);
     let fits = |field: Field<'_>| {
-        field.name.len().max(field.value.len()) <= PACKED_LEN_MAX_BYTES
+        field.name.len().max(expand(&field.value).len()) <= PACKED_LEN_MAX_BYTES
             && (form.is_expiring_hash() || field.expires_at_ms.is_none())
     };
     fields.clone().take(ORDERED_MAX + 1).count() <= ORDERED_MAX
@@ -136,7 +143,9 @@ impl<'a> Hash<'a> {
     #[must_use]
     pub fn len(self) -> usize {
         match self.layout {
-            Layout::Packed(..) => self.fields().count(),
+            Layout::Packed(_, content) => {
+                Fields(content).filter(|field| !field.is_expired(self.now_ms)).count()
+            }
             Layout::Large(table) => table.len() - self.expired(),
         }
     }
@@ -165,7 +174,9 @@ impl<'a> Hash<'a> {
     #[must_use]
     pub fn field(self, name: &[u8]) -> Option<Field<'a>> {
         let field = match self.layout {
-            Layout::Packed(_, content) => Fields(content).find(|field| is_same(&field.name, name)),
+            Layout::Packed(_, content) => {
+                Fields(content).find(|field| is_same(&field.name, name)).map(expanded)
+            }
             Layout::Large(table) => table.get(name),
         };
         field.filter(|field| !field.is_expired(self.now_ms))
@@ -180,7 +191,7 @@ impl<'a> Hash<'a> {
     /// All fields; in arbitrary order, unless the hash is small.
     pub fn fields(self) -> impl Iterator<Item = Field<'a>> + use<'a> {
         let all = match self.layout {
-            Layout::Packed(_, content) => Walk::Packed(Fields(content)),
+            Layout::Packed(_, content) => Walk::Packed(Fields(content).map(expanded)),
             Layout::Large(table) => Walk::Large(table.iter()),
         };
         all.filter(move |field| !field.is_expired(self.now_ms))
@@ -244,9 +255,11 @@ pub(crate) fn put(editor: &mut Editor<'_>, name: &[u8], value: &[u8], expiry: Ex
             let is_new = found.is_err();
             let end = content.len();
             let (range, old_ms) = found.map_or((end..end, None), |(range, old)| (range, old.expires_at_ms));
-            let field = Field::new(name, value, expiry.after(old_ms));
-            let form = Form::of_hash(is_loose, form.is_expiring_hash() || field.expires_at_ms.is_some());
-            field.encode(|parts| editor.splice(form, range, parts));
+            let at_ms = expiry.after(old_ms);
+            let form = Form::of_hash(is_loose, form.is_expiring_hash() || at_ms.is_some());
+            compact(value, |stored| {
+                Field::new(name, stored, at_ms).encode(|parts| editor.splice(form, range, parts));
+            });
             return is_new;
         }
         editor.spread(|old, recorder| {
@@ -283,7 +296,9 @@ pub(crate) fn set_expiry(editor: &mut Editor<'_>, name: &[u8], at_ms: Option<i64
         return table.set_expiry(name, at_ms).map(|before| recorder.record(Before::Table(before))).is_some();
     };
     let old = Fields(content).find(|field| is_same(&field.name, name) && field.expires_at_ms != at_ms);
-    old.map(|old| old.value.to_vec()).map(|value| put(editor, name, &value, Expiry::of(at_ms))).is_some()
+    old.map(|old| expand(&old.value).to_vec())
+        .map(|value| put(editor, name, &value, Expiry::of(at_ms)))
+        .is_some()
 }
 
 /// Removes up to `count_max` fields that have expired at `now_ms`. Every replica removes the same ones. Returns their

@@ -2,14 +2,17 @@
 //!
 //! A short list is packed as entries. A long one has many such runs, its [`Chunks`]. Replies do not depend on the form.
 
-use super::chunk::{LEN_MAX, LEN_MAX_BYTES};
+use super::chunk::{Chunk, LEN_MAX_BYTES};
 use super::chunks::Chunks;
-use super::packed::{Entries, Varint, Walk};
+use super::compact::{compact, expand};
+use super::packed::{Element, Entries, Varint, Walk};
 use super::{Editor, Form, Large, Recorder, Value};
 use bytes::Bytes;
 use quorate_types::codec::Write;
 use std::ops::Range;
 
+/// The most elements of a short list.
+const SHORT_MAX: usize = 256;
 /// Redis packs a list of up to this size,
 const LISTPACK_LEN_MAX_BYTES: usize = 8192;
 /// and needs this much beside each element.
@@ -41,6 +44,8 @@ pub(crate) enum Before {
     Shorter(End, usize),
     /// These entries were removed from this end, the outermost first.
     Longer(End, Vec<u8>),
+    /// The same for whole chunks.
+    Chunks(End, Vec<Chunk>),
     /// The old element at this position.
     Element(usize, Box<[u8]>),
     /// An element was inserted at this position.
@@ -50,7 +55,7 @@ pub(crate) enum Before {
 }
 
 pub(super) fn is_valid(content: &[u8]) -> bool {
-    Entries(content).count_whole().is_some_and(|count| count <= LEN_MAX)
+    Entries(content).count_whole().is_some_and(|count| count <= SHORT_MAX)
 }
 
 impl<'a> List<'a> {
@@ -86,35 +91,36 @@ impl<'a> List<'a> {
 
     /// The element at `index`.
     #[must_use]
-    pub fn at(self, index: usize) -> Option<&'a [u8]> {
+    pub fn at(self, index: usize) -> Option<Element<'a>> {
         self.range(index, 1).next()
     }
 
     /// All elements, left to right.
-    pub fn iter(self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub fn iter(self) -> impl Iterator<Item = Element<'a>> + use<'a> {
         self.range(0, usize::MAX)
     }
 
     /// All elements, the one at `end` first.
-    pub fn iter_from(self, end: End) -> Box<dyn Iterator<Item = &'a [u8]> + 'a> {
+    pub fn iter_from(self, end: End) -> Box<dyn Iterator<Item = Element<'a>> + 'a> {
         if end == End::Left {
             return Box::new(self.iter());
         }
-        Box::new(match self.0 {
+        let stored = match self.0 {
             Layout::Short(content) => Walk::Packed(Entries(content).reversed()),
             Layout::Long(chunks) => {
                 Walk::Large(chunks.iter().rev().flat_map(|chunk| chunk.iter().reversed()))
             }
-        })
+        };
+        Box::new(stored.map(expand))
     }
 
     /// Up to `len` elements from `start` on.
-    pub fn range(self, start: usize, len: usize) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    pub fn range(self, start: usize, len: usize) -> impl Iterator<Item = Element<'a>> + use<'a> {
         let all = match self.0 {
             Layout::Short(content) => Walk::Packed(Entries(content).skip(start)),
             Layout::Long(chunks) => Walk::Large(chunks.from(start)),
         };
-        all.take(len)
+        all.take(len).map(expand)
     }
 
     /// The most elements that are read to find the encoding.
@@ -139,12 +145,12 @@ fn chunks<'a>(editor: &'a mut Editor<'_>) -> (&'a mut Chunks, &'a mut dyn Record
 fn stays_short(editor: &mut Editor<'_>, count: usize, values: &[Bytes]) -> bool {
     let Some((_, content)) = editor.packed() else { return false };
     let len_bytes = content.len() + values.iter().map(Bytes::len).sum::<usize>();
-    let fits = Entries(content).count() + count <= LEN_MAX && len_bytes <= LEN_MAX_BYTES;
+    let fits = Entries(content).count() + count <= SHORT_MAX && len_bytes <= LEN_MAX_BYTES;
     if !fits {
         editor.spread(|old, recorder| {
             let Value::List(list) = old else { unreachable!("the value is a list") };
             let mut chunks = Chunks::new(recorder.new_incarnation());
-            list.iter().for_each(|element| chunks.push(End::Right, element));
+            list.iter().for_each(|element| compact(&element, |stored| chunks.push(End::Right, stored)));
             Large::List(Box::new(chunks))
         });
     }
@@ -153,9 +159,16 @@ fn stays_short(editor: &mut Editor<'_>, count: usize, values: &[Bytes]) -> bool 
 
 /// Replaces the elements of a short list at these positions with `value`, or with nothing.
 fn splice(editor: &mut Editor<'_>, positions: Range<usize>, value: Option<&[u8]>) {
-    let range = Entries(editor.packed().expect("the list is short").1).offsets(positions);
+    let (_, content) = editor.packed().expect("the list is short");
+    let range = if positions.start >= SHORT_MAX {
+        content.len()..content.len()
+    } else {
+        Entries(content).offsets(positions)
+    };
     match value {
-        Some(value) => editor.splice(Form::List, range, &[&Varint::len_of(value), value]),
+        Some(value) => {
+            compact(value, |stored| editor.splice(Form::List, range, &[&Varint::len_of(stored), stored]));
+        }
         None => editor.splice(Form::List, range, &[]),
     }
 }
@@ -163,11 +176,11 @@ fn splice(editor: &mut Editor<'_>, positions: Range<usize>, value: Option<&[u8]>
 /// Pushes `values`, one after the other.
 pub(crate) fn push(editor: &mut Editor<'_>, end: End, values: &[Bytes]) {
     if stays_short(editor, values.len(), values) {
-        let at = if end == End::Left { 0 } else { LEN_MAX };
+        let at = if end == End::Left { 0 } else { SHORT_MAX };
         return values.iter().for_each(|value| splice(editor, at..at, Some(value)));
     }
     let (chunks, recorder) = chunks(editor);
-    values.iter().for_each(|value| chunks.push(end, value));
+    values.iter().for_each(|value| compact(value, |stored| chunks.push(end, stored)));
     recorder.record(super::Before::List(Before::Shorter(end, values.len())));
 }
 
@@ -181,6 +194,11 @@ pub(crate) fn pop(editor: &mut Editor<'_>, end: End, count: usize) {
         return splice(editor, start..start.saturating_add(count), None);
     }
     let (chunks, recorder) = chunks(editor);
+    let whole = chunks.pop_chunks(end, count);
+    let count = count - whole.iter().map(Chunk::len).sum::<usize>();
+    if !whole.is_empty() {
+        recorder.record(super::Before::List(Before::Chunks(end, whole)));
+    }
     let mut gone = Vec::new();
     let is_recorded = recorder.is_recorded();
     chunks.pop(end, count, |element| {
@@ -197,7 +215,10 @@ pub(crate) fn set(editor: &mut Editor<'_>, index: usize, value: &Bytes) {
         return splice(editor, index..index + 1, Some(value));
     }
     let (chunks, recorder) = chunks(editor);
-    recorder.record(super::Before::List(Before::Element(index, chunks.replace(index, value))));
+    recorder.record(super::Before::List(Before::Element(
+        index,
+        compact(value, |stored| chunks.replace(index, stored)),
+    )));
 }
 
 /// Inserts `value` before the element at `index`, or at the end.
@@ -207,7 +228,7 @@ pub(crate) fn insert(editor: &mut Editor<'_>, index: usize, value: &Bytes) {
     }
     let (chunks, recorder) = chunks(editor);
     let index = index.min(chunks.len());
-    chunks.insert([(index, value.clone())]);
+    chunks.insert([(index, compact(value, Bytes::copy_from_slice))]);
     recorder.record(super::Before::List(Before::Without(index)));
 }
 
@@ -225,6 +246,7 @@ pub(super) fn restore(chunks: &mut Chunks, before: Before) {
     match before {
         Before::Shorter(end, count) => chunks.pop(end, count, |_| ()),
         Before::Longer(end, gone) => Entries(&gone).reversed().for_each(|element| chunks.push(end, element)),
+        Before::Chunks(end, gone) => gone.into_iter().rev().for_each(|chunk| chunks.push_chunk(end, chunk)),
         Before::Element(index, element) => drop(chunks.replace(index, &element)),
         Before::Without(index) => drop(chunks.remove(&[index])),
         Before::With(gone) => chunks.insert(gone),

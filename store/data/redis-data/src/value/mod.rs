@@ -8,6 +8,7 @@
 mod body;
 mod chunk;
 mod chunks;
+mod compact;
 pub(crate) mod digest;
 mod field;
 pub(crate) mod hash;
@@ -19,6 +20,7 @@ pub(crate) mod set;
 pub(crate) mod sorted_set;
 mod stream;
 pub(crate) mod string;
+mod string_rows;
 mod table;
 
 pub(crate) use body::{Before, Body, Content, Editor, Form, Large, Opened, Recorder};
@@ -86,11 +88,21 @@ impl<'a> Content<'a> {
         }
     }
 
+    /// The bytes of a string that are copied when the row of its key is written.
+    #[inline]
+    pub(crate) fn copied_len_bytes(self) -> usize {
+        match self {
+            Content::Packed(Form::AutoString | Form::TextString | Form::RawString, content) => content.len(),
+            Content::Large(Large::String(text)) => text.copied_len_bytes(),
+            _ => 0,
+        }
+    }
+
     /// The number of short rows that its row counts as.
     pub(crate) fn weight(self) -> usize {
         match self {
             Content::Packed(_, content) => weight(content.len()),
-            Content::Large(Large::String(text)) => weight(text.view().bytes().len()),
+            Content::Large(Large::String(text)) if !text.has_parts() => weight(text.view().bytes().len()),
             Content::Large(_) => 0,
         }
     }

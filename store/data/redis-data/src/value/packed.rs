@@ -25,14 +25,41 @@ pub enum Element<'a> {
     Packed(&'a [u8]),
     /// Any length.
     Shared(&'a Bytes),
+    /// It is stored in binary.
+    Number(Digits),
+}
+
+/// The decimal digits of a number.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Digits {
+    bytes: [u8; 20],
+    start: u8,
+}
+
+impl Digits {
+    pub(super) fn of(mut number: u64) -> Digits {
+        let mut digits = Digits { bytes: [0; 20], start: 20 };
+        while number > 0 {
+            digits.start -= 1;
+            digits.bytes[usize::from(digits.start)] = b'0' + (number % 10) as u8;
+            number /= 10;
+        }
+        digits
+    }
 }
 
 impl<'a> Element<'a> {
+    /// The bytes of a string or of a name. These are never stored as numbers.
+    ///
+    /// # Panics
+    /// For a number.
+    #[inline]
     #[must_use]
     pub fn as_slice(self) -> &'a [u8] {
         match self {
             Element::Packed(bytes) => bytes,
             Element::Shared(bytes) => bytes,
+            Element::Number(_) => unreachable!("only values are numbers"),
         }
     }
 
@@ -40,7 +67,7 @@ impl<'a> Element<'a> {
     #[must_use]
     pub fn to_bytes(self) -> Bytes {
         match self {
-            Element::Packed(bytes) => Bytes::copy_from_slice(bytes),
+            Element::Packed(_) | Element::Number(_) => Bytes::copy_from_slice(&self),
             Element::Shared(bytes) => bytes.clone(),
         }
     }
@@ -49,8 +76,13 @@ impl<'a> Element<'a> {
 impl Deref for Element<'_> {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
-        self.as_slice()
+        match self {
+            Element::Packed(bytes) => bytes,
+            Element::Shared(bytes) => bytes,
+            Element::Number(Digits { bytes, start }) => &bytes[usize::from(*start)..],
+        }
     }
 }
 

@@ -1,13 +1,19 @@
 //! The encoding of a value in its key's row. The module `rows` describes the format.
 
 use super::chunks::Chunks;
+use super::parts::Parts;
 use super::sorted_set::Ranked;
+use super::string_rows::SEGMENTED_MIN_BYTES;
 use super::table::Table;
 use super::{Body, Content, Form, Large, Stream, hash, list, set, sorted_set, string};
 use crate::hash_seed::HashSeed;
 use crate::incarnation::Incarnation;
 use quorate_types::codec::{DecodeError, Reader, Write};
 
+/// More than a log entry can carry. A prepared transaction is a string, too.
+const STRING_LEN_MAX_BYTES: usize = 64 << 20;
+
+const STRING_IN_PARTS: u8 = 4;
 const HASH_IN_PARTS: u8 = 12;
 const SET_IN_PARTS: u8 = 22;
 const LIST_IN_PARTS: u8 = 31;
@@ -15,7 +21,7 @@ const SORTED_SET_IN_PARTS: u8 = 41;
 const STREAM_IN_PARTS: u8 = 50;
 
 impl Content<'_> {
-    /// The first byte of the row.
+    /// The first byte of the row, or the form of a string in parts.
     pub(crate) fn row_kind(self) -> u8 {
         match self {
             Content::Packed(form, _) => form as u8,
@@ -30,6 +36,14 @@ impl Content<'_> {
 
     /// Appends the value. For a value in parts, only their location.
     pub(crate) fn put_row(self, out: &mut Vec<u8>) {
+        if let Content::Large(Large::String(text)) = self
+            && text.has_parts()
+        {
+            out.put_u8(STRING_IN_PARTS);
+            out.put_varint(text.incarnation().0);
+            out.put_u8(self.row_kind());
+            return out.put_varint(text.view().bytes().len() as u64);
+        }
         out.put_u8(self.row_kind());
         match self {
             Content::Packed(_, content) => out.extend_from_slice(content),
@@ -76,6 +90,14 @@ impl Body {
         }
         let incarnation = Incarnation(input.varint()?);
         let value = match kind {
+            STRING_IN_PARTS => {
+                let encoding = Form::of(input.u8()?).and_then(string::StringEncoding::of);
+                let len = usize::try_from(input.varint()?)
+                    .ok()
+                    .filter(|len| (SEGMENTED_MIN_BYTES..=STRING_LEN_MAX_BYTES).contains(len));
+                let (encoding, len) = encoding.zip(len).ok_or(DecodeError::Invalid { field: "string" })?;
+                Large::String(string::LongString::unloaded(incarnation, len, encoding))
+            }
             HASH_IN_PARTS => Large::Hash(Box::new(Table::new(incarnation, seed))),
             SET_IN_PARTS => Large::Set(Box::new(Table::new(incarnation, seed))),
             LIST_IN_PARTS => Large::List(Box::new(Chunks::new(incarnation))),

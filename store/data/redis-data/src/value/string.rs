@@ -1,10 +1,14 @@
 //! Strings. A short one is packed with its key, and a long one can be shared with replies.
 
 use super::packed::{Element, PACKED_LEN_MAX_BYTES, allocated_bytes};
+use super::parts::{Parts, PutRow};
+use super::string_rows::{SEGMENT_BYTES, SEGMENTED_MIN_BYTES, StringRows};
 use super::{Body, Editor, Form, Large, digest};
 use crate::VALUE_LEN_MAX_BYTES;
+use crate::incarnation::Incarnation;
 use bytes::{Bytes, BytesMut};
 use quorate_resp::parse_integer;
+use quorate_types::codec::DecodeError;
 
 /// The longest string that Redis stores together with its header.
 const EMBEDDED_LEN_MAX_BYTES: usize = 44;
@@ -76,7 +80,7 @@ impl<'a> StringValue<'a> {
 
     pub(super) fn memory_bytes(self) -> usize {
         match self.element {
-            Element::Packed(bytes) => bytes.len(),
+            Element::Packed(_) | Element::Number(_) => self.element.len(),
             Element::Shared(bytes) => allocated_bytes(bytes.len()),
         }
     }
@@ -121,6 +125,7 @@ pub(crate) fn overwrite(editor: &mut Editor<'_>, offset: usize, bytes: &[u8]) {
         recorder.record(super::Before::String(Box::new(text.before(offset, bytes.len()))));
     }
     text.overwrite(offset, bytes);
+    text.divide_if_long(|| recorder.new_incarnation());
 }
 
 /// A string that is not packed.
@@ -130,6 +135,8 @@ pub(crate) struct LongString {
     encoding: StringEncoding,
     /// The sum over all blocks, so that a change only recomputes the blocks that it touches.
     digest: u64,
+    /// `None`: it is in the row of its key.
+    rows: Option<Box<StringRows>>,
 }
 
 /// The digest of a text's blocks from number `first` on, up to the one with the byte before `end`.
@@ -157,6 +164,36 @@ impl LongString {
             bytes: Bytes::copy_from_slice(bytes),
             encoding,
             digest: count_digest(bytes, 0, usize::MAX),
+            rows: None,
+        }
+    }
+
+    /// Zeros, until its segments are loaded. Each one that is loaded counts as changed.
+    pub(super) fn unloaded(incarnation: Incarnation, len: usize, encoding: StringEncoding) -> LongString {
+        let mut rows = StringRows::new(incarnation, len);
+        rows.settle(0, false);
+        LongString { bytes: vec![0; len].into(), encoding, digest: 0, rows: Some(Box::new(rows)) }
+    }
+
+    /// Gives a long string a row for each segment, unless it has them.
+    pub(crate) fn divide_if_long(&mut self, incarnation: impl FnOnce() -> Incarnation) {
+        if self.rows.is_none() && self.bytes.len() >= SEGMENTED_MIN_BYTES {
+            self.rows = Some(Box::new(StringRows::new(incarnation(), self.bytes.len())));
+        }
+    }
+
+    pub(super) fn has_parts(&self) -> bool {
+        self.rows.is_some()
+    }
+
+    pub(super) fn copied_len_bytes(&self) -> usize {
+        self.rows.as_ref().map_or(self.bytes.len(), |rows| rows.unwritten_len_bytes())
+    }
+
+    /// As [`Body::reallocate`].
+    pub(super) fn reallocate(&mut self) {
+        if !self.has_parts() {
+            self.bytes = Bytes::copy_from_slice(&self.bytes);
         }
     }
 
@@ -181,7 +218,18 @@ impl LongString {
     pub(crate) fn restore(&mut self, before: Before) {
         let Before { offset, replaced, len, encoding } = before;
         self.overwrite(offset, &replaced);
-        self.change(len, usize::MAX, |bytes| bytes.truncate(len));
+        if len < self.bytes.len() {
+            // A copy frees the rest, which no quota counts.
+            self.change(len, usize::MAX, |bytes| {
+                if len < bytes.len() / 2 {
+                    *bytes = Bytes::copy_from_slice(&bytes[..len]);
+                } else {
+                    bytes.truncate(len);
+                }
+            });
+        }
+        // Its incarnation is undone, too.
+        self.rows.take_if(|_| len < SEGMENTED_MIN_BYTES);
         self.encoding = encoding;
     }
 
@@ -190,6 +238,9 @@ impl LongString {
         let first = start / BLOCK_LEN_BYTES;
         self.digest = self.digest.wrapping_sub(count_digest(&self.bytes, first, end));
         work(&mut self.bytes);
+        if let Some(rows) = &mut self.rows {
+            rows.on_changed(start..end, self.bytes.len());
+        }
         self.digest = self.digest.wrapping_add(count_digest(&self.bytes, first, end));
     }
 
@@ -214,6 +265,71 @@ impl LongString {
             *content = edited.freeze();
         });
         self.encoding = StringEncoding::Raw;
+    }
+}
+
+const HAS_PARTS: &str = "only a divided string lends its parts";
+
+/// The bytes of a segment in a string of this length. Empty beyond its end.
+fn segment_range(segment: usize, len: usize) -> std::ops::Range<usize> {
+    (segment * SEGMENT_BYTES).min(len)..((segment + 1) * SEGMENT_BYTES).min(len)
+}
+
+fn segment_named(name: &[u8]) -> Option<usize> {
+    Some(u16::from_be_bytes(name.try_into().ok()?).into())
+}
+
+impl Parts for LongString {
+    fn incarnation(&self) -> Incarnation {
+        self.rows.as_ref().expect(HAS_PARTS).incarnation
+    }
+
+    fn renew(&mut self, incarnation: Incarnation) {
+        self.rows = Some(Box::new(StringRows::new(incarnation, self.bytes.len())));
+    }
+
+    fn left(&self) -> usize {
+        self.rows.as_ref().expect(HAS_PARTS).left()
+    }
+
+    fn carry(&mut self, generation: u64, capacity: &mut usize) {
+        self.rows.as_mut().expect(HAS_PARTS).carry(generation, capacity);
+    }
+
+    fn save(&mut self, generation: u64, row: &mut PutRow<'_>) {
+        self.rows.as_mut().expect(HAS_PARTS).save(generation, |segment| {
+            let name = u16::try_from(segment).expect("a string is shorter than 1 GiB").to_be_bytes();
+            row(&name, Some(&self.bytes[segment_range(segment, self.bytes.len())]));
+        });
+    }
+
+    fn has(&self, name: &[u8]) -> bool {
+        segment_named(name).is_some_and(|segment| self.rows.as_ref().expect(HAS_PARTS).is_changed(segment))
+    }
+
+    fn load(&mut self, rows: &[(&Bytes, &Bytes)]) -> Result<(), DecodeError> {
+        let invalid = DecodeError::Invalid { field: "segment" };
+        for (name, row) in rows {
+            let range = segment_range(segment_named(name).ok_or(invalid)?, self.bytes.len());
+            if range.is_empty() || self.has(name) {
+                continue;
+            } else if row.len() != range.len() {
+                return Err(invalid);
+            }
+            let mut content = BytesMut::from(std::mem::take(&mut self.bytes));
+            content[range.clone()].copy_from_slice(row);
+            self.bytes = content.freeze();
+            self.rows.as_mut().expect(HAS_PARTS).on_changed(range, self.bytes.len());
+        }
+        Ok(())
+    }
+
+    fn end_load(&mut self, generation: u64, are_old: bool) -> Result<(), DecodeError> {
+        if !self.rows.as_mut().expect(HAS_PARTS).settle(generation, are_old) {
+            return Err(DecodeError::Truncated);
+        }
+        self.digest = self.count_digest();
+        Ok(())
     }
 }
 

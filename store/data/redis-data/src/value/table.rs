@@ -249,6 +249,9 @@ impl Parts for Table {
     fn carry(&mut self, generation: u64, capacity: &mut usize) {
         self.all.carry(generation, capacity, |item, capacity| {
             *capacity = capacity.saturating_sub(super::weight(item.field().value.len()));
+            // As in `Body::reallocate`.
+            let Field { name, value, expires_at_ms } = item.field();
+            *item = Item::new(&name, &value, expires_at_ms);
         });
     }
 

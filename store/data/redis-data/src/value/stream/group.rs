@@ -42,6 +42,8 @@ pub struct StreamGroup {
     pub(super) pending: PendingEntries,
     /// The sum over consumers and pending entries.
     digest: u64,
+    /// The names of the consumers, and what long ones add to their pending entries.
+    names_bytes: usize,
     pub(super) row: RowState,
 }
 
@@ -55,6 +57,12 @@ fn of_pending(entry: &PendingEntry) -> u64 {
     digest::link(digest::of(&entry.id.to_bytes()), digest::under(delivery, &entry.consumer))
 }
 
+/// Rows and replies repeat the name of a consumer for each of its entries. That counts for a long name.
+fn repeated_bytes(entry: &PendingEntry) -> usize {
+    const SHORT_BYTES: usize = 128;
+    entry.consumer.len().saturating_sub(SHORT_BYTES)
+}
+
 /// The memory of a node of a map from names to `T`, which has space for eleven of them.
 pub(super) fn node_bytes<T>() -> usize {
     allocated_bytes(11 * size_of::<(Bytes, T)>())
@@ -63,11 +71,12 @@ pub(super) fn node_bytes<T>() -> usize {
 impl StreamGroup {
     /// About how much memory the group needs. Its map, and the blocks of its pending entries, are not full.
     pub(super) fn memory_bytes(&self, name: &[u8]) -> usize {
-        const CONSUMER_BYTES: usize = 2 * size_of::<(Bytes, StreamConsumer)>() + 32;
+        const CONSUMER_BYTES: usize = 2 * size_of::<(Bytes, StreamConsumer)>() + 16;
         let consumers_bytes = node_bytes::<StreamConsumer>().max(self.consumers.len() * CONSUMER_BYTES);
         size_of::<StreamGroup>()
             + allocated_bytes(name.len())
             + consumers_bytes
+            + self.names_bytes
             + self.pending_len() * size_of::<PendingEntry>() * 5 / 4
     }
 
@@ -78,6 +87,7 @@ impl StreamGroup {
             consumers: BTreeMap::new(),
             pending: PendingEntries::default(),
             digest: 0,
+            names_bytes: 0,
             row: RowState::NEW,
         }
     }
@@ -142,6 +152,7 @@ impl StreamGroup {
         if old.is_none() {
             let consumer = StreamConsumer { seen_ms, active_ms, pending: 0 };
             self.consumers.insert(Bytes::copy_from_slice(name), consumer);
+            self.names_bytes += name.len();
         }
         self.digest = self.digest.wrapping_add(of_consumer(name, self.consumers[name]));
         old
@@ -151,6 +162,7 @@ impl StreamGroup {
     pub(super) fn remove_consumer(&mut self, name: &[u8]) -> Option<Times> {
         self.row.touch();
         let consumer = self.consumers.remove(name)?;
+        self.names_bytes -= name.len();
         assert_eq!(consumer.pending, 0, "a consumer takes no entries with it");
         self.digest = self.digest.wrapping_sub(of_consumer(name, consumer));
         Some((consumer.seen_ms, consumer.active_ms))
@@ -161,9 +173,11 @@ impl StreamGroup {
         let element_digest = of_pending(entry);
         if is_added {
             consumer.pending += 1;
+            self.names_bytes += repeated_bytes(entry);
             self.digest = self.digest.wrapping_add(element_digest);
         } else {
             consumer.pending -= 1;
+            self.names_bytes -= repeated_bytes(entry);
             self.digest = self.digest.wrapping_sub(element_digest);
         }
     }
@@ -202,6 +216,7 @@ impl StreamGroup {
     /// Computes what is not in the rows.
     pub(super) fn recount(&mut self) {
         self.consumers.values_mut().for_each(|consumer| consumer.pending = 0);
+        self.names_bytes = self.consumers.keys().map(Bytes::len).sum();
         self.digest = self
             .consumers
             .iter()
@@ -209,6 +224,7 @@ impl StreamGroup {
         for entry in self.pending.iter_from(StreamId::MIN) {
             self.consumers.get_mut(&entry.consumer).expect("entries belong to consumers").pending += 1;
             self.digest = self.digest.wrapping_add(of_pending(entry));
+            self.names_bytes += repeated_bytes(entry);
         }
     }
 
