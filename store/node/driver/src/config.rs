@@ -79,7 +79,7 @@ pub struct NodeConfig {
     pub tracer: Option<Tracer>,
     /// The directory of the audit log. `None`: `audit` in the data directory.
     pub audit_dir: Option<PathBuf>,
-    /// The size of the audit log for each kind of event. `None`: 32 MiB. With 0, nothing is recorded.
+    /// The size of the audit log for each user and kind of event. `None`: 8 MiB. With 0, nothing is recorded.
     pub audit_len_bytes: Option<u64>,
 }
 

@@ -9,10 +9,12 @@ use crate::handle::{self, HandleInner};
 use crate::inbox::{Done, Event, InboxReceiver, ShardChange};
 use crate::keepalive::StallMonitor;
 use crate::keyspace::Keyspace;
+use crate::loans::Loans;
 use crate::log_thread::{LogJob, LogSender};
 use crate::maintenance_job::{MaintenanceJob, MaintenanceSender};
 use crate::monitoring;
 use crate::peers::Peers;
+use crate::pool::Pool;
 use crate::round_trips::RoundTrips;
 use crate::shard_handle::ShardHandle;
 use crate::shard_status::publish_status;
@@ -25,7 +27,7 @@ use quorate_membership::MemberCommand;
 use quorate_membership::failure_detector::MemberState;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{
-    Effect, Input, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, WriteRequest,
+    Effect, Input, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, Shard, WriteRequest,
 };
 use quorate_os::run_queue_delay;
 use quorate_recovery::LogChange;
@@ -41,11 +43,12 @@ use tokio::runtime::Handle;
 const SYNCHRONIZE: &str = "synchronize the clocks of all machines, for example with chrony, because the last write wins \
                            in causal and eventual keyspaces";
 
-/// The threads that wait for the disk.
+/// The threads that do the slow work of executors.
 #[derive(Clone)]
-pub struct DiskThreads {
+pub struct Workers {
     pub log: LogSender,
     pub maintenance: MaintenanceSender,
+    pub pool: Arc<Pool>,
 }
 
 pub struct Executor {
@@ -53,13 +56,14 @@ pub struct Executor {
     position: usize,
     /// Decides for the shards of this executor.
     core: Node,
+    loans: Loans,
     shards: BTreeMap<GroupId, Arc<ShardHandle>>,
     /// The keyspace that contains the list of members.
     default: Keyspace,
     node: Arc<HandleInner>,
     /// The connections to the peers.
     peers: Peers,
-    disk: DiskThreads,
+    workers: Workers,
     /// When the monitor needs a tick. Only the executor of the default keyspace runs it, because it gets its messages.
     monitor_at: Option<Time>,
     advice: Advice,
@@ -89,16 +93,17 @@ impl Executor {
         default: Keyspace,
         peers: Peers,
         inbox: InboxReceiver,
-        disk: DiskThreads,
+        workers: Workers,
     ) -> Executor {
         let node = default.node.clone();
         let now = node.clock.now();
         let mut executor = Executor {
             position,
             core: Node::new(),
+            loans: Loans::default(),
             shards: BTreeMap::new(),
             peers,
-            disk,
+            workers,
             monitor_at: None,
             advice: Advice::default(),
             stalls: None,
@@ -225,7 +230,23 @@ impl Executor {
             // Connections belong to the executor's own thread.
             Event::MembersChanged => self.status_at = now,
             Event::Shard(change) => self.change_shards(now, change, &mut round.effects),
+            Event::LoanEnded(group) => self.end_loan(group, &mut round.effects),
             Event::Stop => {}
+        }
+    }
+
+    fn end_loan(&mut self, group: GroupId, effects: &mut Vec<Effect>) {
+        let Some((began_at, loan)) = self.loans.take_ended(group) else { return };
+        let has_missed_status = began_at + POLL_INTERVAL <= self.status_at;
+        if has_missed_status && let Some(shared) = self.group(group) {
+            publish_shard(shared, loan.shard(), &self.node);
+        }
+        self.core.take_back(loan, effects);
+    }
+
+    fn recall(&mut self, group: GroupId, effects: &mut Vec<Effect>) {
+        if let Some(loan) = self.loans.recall(group) {
+            self.core.take_back(loan, effects);
         }
     }
 
@@ -235,23 +256,30 @@ impl Executor {
                 let handle = self.node.opening.hold().remove(&shard.id()).expect("it was put there before");
                 let group = shard.id();
                 let durable = *handle.group.applied.borrow();
-                self.disk
+                self.workers
                     .log
                     .send(LogJob::Open { group, exit: (handle.inbox.clone(), self.peers.senders()) });
-                self.disk.maintenance.send(MaintenanceJob::Open { shard: handle.clone(), durable });
+                self.workers.maintenance.send(MaintenanceJob::Open { shard: handle.clone(), durable });
+                if !handle.group.has_leader
+                    && self.shards.keys().any(|other| other.keyspace() != group.keyspace())
+                {
+                    self.core.begin_lending();
+                }
                 self.shards.insert(group, handle);
                 self.core.add(now, shard, effects);
                 self.tick(now, effects);
                 self.status_at = now;
             }
             ShardChange::Declare { keyspace, done } => {
+                keyspace.shards().into_iter().for_each(|group| self.recall(group, effects));
                 self.core.declare(now, &keyspace, effects);
                 self.barriers.push((None, done));
             }
             ShardChange::Close { group, done } => {
+                self.recall(group, effects);
                 self.core.remove(group);
                 self.shards.remove(&group);
-                self.disk.maintenance.send(MaintenanceJob::Close { group, done: done.clone() });
+                self.workers.maintenance.send(MaintenanceJob::Close { group, done: done.clone() });
                 self.barriers.push((Some(group), done));
             }
         }
@@ -334,7 +362,7 @@ impl Executor {
         }
         self.barriers
             .drain(..)
-            .for_each(|(closed, done)| self.disk.log.send(LogJob::Barrier { closed, done }));
+            .for_each(|(closed, done)| self.workers.log.send(LogJob::Barrier { closed, done }));
         self.node.shared.waiters.complete_all(std::mem::take(&mut round.completions));
         if self.monitor_at.is_some_and(|at| at <= now) {
             self.step_monitor(|monitor, out| monitor.tick(now, out));
@@ -344,14 +372,19 @@ impl Executor {
         for response in self.peers.unsent() {
             self.core.step(now, response, &mut round.effects);
         }
+        for loan in self.core.lend() {
+            let inbox = self.shards[&loan.shard().id()].inbox.clone();
+            self.loans.start(loan, &self.workers.pool, inbox, self.node.clock);
+        }
     }
 
     fn execute(&mut self, now: Time, effect: Effect, completions: &mut Vec<(u64, Completion)>) {
+        let Workers { log: to_log, maintenance, .. } = &self.workers;
         match effect {
             Effect::Append { group, is_acknowledged, write, log, then } => {
                 let traced = self.traced.as_mut().and_then(|traced| traced.on_append(now, group, &log));
                 let send = if is_acknowledged { LogSender::send_later } else { LogSender::send };
-                send(&self.disk.log, LogJob::Change(LogChange::Append { group, write, log, then }, traced));
+                send(to_log, LogJob::Change(LogChange::Append { group, write, log, then }, traced));
             }
             Effect::Send { to, group, message } => {
                 self.round_trips.on_send(now, to, group, &message);
@@ -380,13 +413,13 @@ impl Executor {
             }
             Effect::Fail { sequence, failure } => completions.push((sequence, Completion::Failed(failure))),
             Effect::ReadSnapshot { group, request } => {
-                self.disk.maintenance.send(MaintenanceJob::ReadSnapshot { group, request });
+                maintenance.send(MaintenanceJob::ReadSnapshot { group, request });
             }
             Effect::StoreSnapshot { group, chunk } => {
                 self.apply(group, MachineInput::StoreSnapshot { chunk });
             }
             Effect::Persist { group, index } => {
-                self.disk.maintenance.send(MaintenanceJob::Persist { group, index });
+                maintenance.send(MaintenanceJob::Persist { group, index });
             }
             Effect::ChangeMembers { command } => self.propose(command),
             Effect::TablesFailed { group, detail } => {
@@ -394,26 +427,27 @@ impl Executor {
                 self.node.shared.fail(NodeFailure::Machine { keyspace, detail });
             }
             Effect::CompactLog { group, upto, retention } => {
-                self.disk.log.send(LogJob::Change(LogChange::Compact { group, upto, retention }, None));
+                to_log.send(LogJob::Change(LogChange::Compact { group, upto, retention }, None));
             }
             Effect::RecordCommit { group, index } => {
-                self.disk.log.send(LogJob::Change(LogChange::RecordCommit { group, index }, None));
+                to_log.send(LogJob::Change(LogChange::RecordCommit { group, index }, None));
             }
             Effect::ReadLog { group, request } => {
-                self.disk.log.send(LogJob::Read { group, request, reader: self.disk.maintenance.clone() });
+                to_log.send(LogJob::Read { group, request, reader: maintenance.clone() });
             }
             Effect::Became { group, role, term, leader } => self.on_role(group, role, term, leader),
             Effect::Ignored { group, from, what } => {
                 let keyspace = self.group(group).map(|shared| shared.name());
                 tracing::warn!(keyspace, peer = %from, %what, "ignored an invalid message from a peer");
             }
-            Effect::Diverged { group, index } => {
-                if let Some(shared) = self.group(group) {
-                    shared.set_diverged(index);
-                    let failure = NodeFailure::Diverged { keyspace: shared.name().into(), index };
-                    self.node.shared.fail(failure);
-                }
-            }
+            Effect::Diverged { group, index } => self.on_diverged(group, index),
+        }
+    }
+
+    fn on_diverged(&self, group: GroupId, index: quorate_types::LogIndex) {
+        if let Some(shared) = self.group(group) {
+            shared.set_diverged(index);
+            self.node.shared.fail(NodeFailure::Diverged { keyspace: shared.name().into(), index });
         }
     }
 
@@ -560,8 +594,7 @@ impl Executor {
         self.node.shared.set_leaving(self.node.peer_directory.known(|known| known.is_leaving()));
         for shard in self.core.changed_shards() {
             if let Some(shared) = self.shards.get(&shard.id()).map(|handle| &handle.group) {
-                shard.replica().into_iter().for_each(|replica| shared.update_from_replica(replica));
-                publish_status(shared, shard.status(), &self.node.peer_directory);
+                publish_shard(shared, shard, &self.node);
             }
         }
     }
@@ -579,4 +612,9 @@ struct Round {
     completions: Vec<(u64, Completion)>,
     /// The longest time that a write has waited for the executor; zero if there is none.
     longest_wait: Duration,
+}
+
+fn publish_shard(shared: &GroupShared, shard: &Shard, node: &HandleInner) {
+    shard.replica().into_iter().for_each(|replica| shared.update_from_replica(replica));
+    publish_status(shared, shard.status(), &node.peer_directory);
 }

@@ -1,7 +1,7 @@
 //! An executor before it starts. Its inbox already takes events.
 
 use crate::actors;
-use crate::executor::{DiskThreads, Executor};
+use crate::executor::{Executor, Workers};
 use crate::inbox::{Inbox, InboxReceiver, inbox};
 use crate::keepalive::{Monitors, StallMonitor};
 use crate::keyspace::Keyspace;
@@ -61,7 +61,7 @@ impl ExecutorThread {
         position: usize,
         default_keyspace: Keyspace,
         security: PeerSecurity,
-        disk: DiskThreads,
+        workers: Workers,
         threads: &mut Threads,
     ) -> Result<(), StartError> {
         let ExecutorThread { receiver, executor, senders, source, tasks, stalls, .. } = self;
@@ -85,7 +85,7 @@ impl ExecutorThread {
                 }
                 let clock = default_keyspace.node.clock;
                 let peers = Peers::new(default_keyspace.node.clone(), hello, security, senders);
-                let running = Executor::new(position, default_keyspace, peers, receiver, disk);
+                let running = Executor::new(position, default_keyspace, peers, receiver, workers);
                 executor.run(running.with_stall_monitor(stalls), clock, runs_commands).await;
             });
         })?;

@@ -1,6 +1,6 @@
 //! The executors of a node. They start when there are shards for them.
 
-use crate::executor::DiskThreads;
+use crate::executor::Workers;
 use crate::executor_thread::{ExecutorThread, Task};
 use crate::handle::{Handle, HandleInner};
 use crate::inbox::{Event, Inbox};
@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, watch};
 pub struct Executors {
     node: Arc<HandleInner>,
     security: PeerSecurity,
-    disk: DiskThreads,
+    workers: Workers,
     members_changed: MembersChanged,
     /// `None` on a node without peers.
     monitors: Option<Monitors>,
@@ -47,13 +47,13 @@ impl Executors {
         node: &Arc<HandleInner>,
         ports: Vec<TcpListener>,
         security: PeerSecurity,
-        disk: DiskThreads,
+        workers: Workers,
         members_changed: MembersChanged,
     ) -> Executors {
         let mut executors = Executors {
             node: node.clone(),
             security,
-            disk,
+            workers,
             members_changed,
             monitors: (!ports.is_empty()).then(Monitors::default),
             reader: Arc::default(),
@@ -139,7 +139,7 @@ impl Executors {
                 position,
                 default.clone(),
                 self.security.clone(),
-                self.disk.clone(),
+                self.workers.clone(),
                 &mut self.threads,
             )?;
         }

@@ -219,6 +219,17 @@ impl Handle {
         self.inner.config.maintenance.repair_after
     }
 
+    /// About how much memory the newest log entries, the write buffers and the block cache of all keyspaces use.
+    #[must_use]
+    pub fn storage_memory_bytes(&self) -> u64 {
+        let shared = &self.inner.shared;
+        let log_bytes = shared
+            .log_written_bytes
+            .load(Ordering::Relaxed)
+            .saturating_sub(shared.log_persisted_bytes.load(Ordering::Relaxed));
+        log_bytes + shared.integrity.engine.get().map_or(0, |engine| engine.memory_bytes())
+    }
+
     /// The data directory; `None` if all data is in memory.
     #[must_use]
     pub fn data_dir(&self) -> Option<&Path> {

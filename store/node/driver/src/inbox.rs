@@ -32,6 +32,8 @@ pub enum Event {
     /// The list of members has changed.
     MembersChanged,
     Shard(ShardChange),
+    /// A thread of the pool is done with this shard.
+    LoanEnded(GroupId),
     /// Stops the executor.
     Stop,
 }

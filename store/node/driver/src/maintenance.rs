@@ -161,6 +161,7 @@ impl Maintenance {
         }
         persist(&mut self.groups, shared)?;
         shared.disk_space.on_flushed();
+        shared.log_persisted_bytes.store(written_bytes, Ordering::Relaxed);
         Ok(())
     }
 }

@@ -15,6 +15,9 @@ use quorate_types::{ClusterId, NodeId};
 use std::path::Path;
 use std::sync::Arc;
 
+/// The block cache uses at most the memory limit divided by this.
+const CACHE_SHARE: u64 = 32;
+
 /// Opens or creates the data of the node in `config`.
 ///
 /// # Errors
@@ -124,7 +127,13 @@ fn hub_options(config: &NodeConfig) -> HubOptions {
 fn open_engine(config: &NodeConfig, dir: &Path) -> Result<Arc<DiskEngine>, TableError> {
     let StorageOptions { segment_bytes: memtable_bytes, reserve_bytes, .. } = config.storage;
     let max_open_files = config.table_files_max(TableOptions::default().max_open_files);
-    let options = TableOptions { memtable_bytes, reserve_bytes, max_open_files, ..TableOptions::default() };
+    let memory_bytes = config
+        .memory_meter
+        .as_ref()
+        .and_then(|meter| meter.last_measured())
+        .map_or(u64::MAX, |process| process.max);
+    let cache_bytes = TableOptions::default().cache_bytes.min(memory_bytes / CACHE_SHARE);
+    let options = TableOptions { memtable_bytes, cache_bytes, max_open_files, reserve_bytes };
     Ok(Arc::new(DiskEngine::new(dir, options)?))
 }
 

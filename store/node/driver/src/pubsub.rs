@@ -2,13 +2,14 @@
 //!
 //! Clients publish and subscribe from any thread. The executor sends what other nodes need. Messages from other nodes
 //! are delivered on a thread of its own, because a message for thousands of clients takes a while, and heartbeats must
-//! not wait for that.
+//! not wait for that. All keyspaces share the lock of the broker, so nothing holds it for long.
 
 use crate::clock::Clock;
+use crate::deliveries::Deliveries;
 use crate::inbox::{Event, Inbox};
 use crate::notifications_file::NotificationsFile;
 use quorate_redis_data::pubsub::{
-    Broker, FeedMessage, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber,
+    Broker, Fanout, FeedMessage, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber,
     SubscriberInterest, Topic, TrackedKeys,
 };
 use quorate_types::{GroupId, Lock, NodeId, Time};
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -25,6 +26,8 @@ const JOBS_MAX: usize = 16_384;
 /// The maximum size of messages that wait for the executor, and of those that wait for their delivery. More are
 /// dropped.
 const WAITING_LEN_MAX_BYTES: usize = 32 << 20;
+/// How many subscriptions change while the lock is held.
+const TOPICS_AT_ONCE: usize = 256;
 /// How long a client waits at most until the other nodes know its subscription.
 const KNOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often the first clients that cache check whether the leaders have responded.
@@ -34,7 +37,10 @@ const READY_INTERVAL: Duration = Duration::from_millis(2);
 pub(crate) enum Job {
     /// Another node sent this.
     Receive(NodeId, PeerMessage),
-    Publish(Vec<Message>),
+    /// Messages wait in `deliveries`.
+    Deliver,
+    /// The executor did not get the lock.
+    Tick(BTreeSet<NodeId>),
     /// A client has changed which notifications are published.
     Save,
     Stop,
@@ -47,6 +53,7 @@ pub struct PubSub {
     /// The latest value of [`Broker::known_until`].
     known_until: watch::Sender<u64>,
     outbox: Mutex<Outbox>,
+    deliveries: Mutex<Deliveries>,
     /// To the executor that sends the outbox, once it runs.
     executor: OnceLock<Inbox>,
     jobs: SyncSender<Job>,
@@ -81,6 +88,7 @@ impl PubSub {
             broker: RwLock::new(broker),
             known_until: watch::Sender::new(0),
             outbox: Mutex::default(),
+            deliveries: Mutex::default(),
             executor: OnceLock::new(),
             jobs,
             waiting: Mutex::new(waiting),
@@ -92,11 +100,13 @@ impl PubSub {
 
     /// Subscribes a client, and returns when all nodes that respond know about it.
     pub async fn subscribe(&self, client: &Arc<dyn Subscriber>, topics: &[Topic]) {
-        let number = self.change(|broker, now, out| {
-            let number = topics.iter().map(|topic| broker.subscribe(client, topic)).max();
-            broker.tick(now, out);
-            number.unwrap_or(0)
-        });
+        let mut number = 0;
+        for topics in topics.chunks(TOPICS_AT_ONCE) {
+            self.change(|broker, now, out| {
+                number = topics.iter().map(|topic| broker.subscribe(client, topic)).fold(number, u64::max);
+                broker.tick(now, out);
+            });
+        }
         self.known(number).await;
     }
 
@@ -156,21 +166,31 @@ impl PubSub {
 
     /// Ends subscriptions of a client.
     pub fn unsubscribe(&self, client: u64, topics: &[Topic]) {
-        self.change(|broker, now, out| {
-            topics.iter().for_each(|topic| broker.unsubscribe(client, topic));
-            broker.tick(now, out);
-        });
+        for topics in topics.chunks(TOPICS_AT_ONCE) {
+            self.change(|broker, now, out| {
+                topics.iter().for_each(|topic| broker.unsubscribe(client, topic));
+                broker.tick(now, out);
+            });
+        }
     }
 
     /// Sends a message to all subscribers in the cluster. Returns how many there are, as far as this node knows. Each
     /// one gets it at most once.
     pub fn publish(&self, message: &Message) -> usize {
-        let (nodes, count) = self.broker(|broker| broker.publish(message));
-        if !nodes.is_empty() {
-            let message = PeerMessage::Published(message.clone());
-            self.send(nodes.into_iter().map(|node| (node, message.clone())));
-        }
+        let Fanout { nodes, count, .. } = self.complete(message, Fanout::default());
+        self.forward(message, nodes);
         count
+    }
+
+    fn complete(&self, message: &Message, mut fanout: Fanout) -> Fanout {
+        while !self.broker(|broker| broker.advance(message, &mut fanout)) {}
+        fanout
+    }
+
+    fn forward(&self, message: &Message, nodes: BTreeSet<NodeId>) {
+        if !nodes.is_empty() {
+            self.send(nodes.into_iter().map(|node| (node, PeerMessage::Published(message.clone()))));
+        }
     }
 
     /// Reads the subscriptions.
@@ -179,8 +199,15 @@ impl PubSub {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Broker, Time, &mut Vec<(NodeId, PeerMessage)>) -> T) -> T {
+        self.change_locked(self.broker.write().unwrap_or_else(PoisonError::into_inner), change)
+    }
+
+    fn change_locked<T>(
+        &self,
+        mut broker: RwLockWriteGuard<'_, Broker>,
+        change: impl FnOnce(&mut Broker, Time, &mut Vec<(NodeId, PeerMessage)>) -> T,
+    ) -> T {
         let mut out = Vec::new();
-        let mut broker = self.broker.write().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut broker, self.clock.now(), &mut out);
         let known_until = broker.known_until();
         self.notifications.store(broker.notifications().bits(), Ordering::Relaxed);
@@ -219,7 +246,15 @@ impl PubSub {
 
     /// This node is connected with exactly these others. Must be called every 100 ms.
     pub(crate) fn tick(&self, connected: &BTreeSet<NodeId>) {
-        self.change(|broker, now, out| {
+        match self.broker.try_write() {
+            Ok(broker) => self.tick_locked(broker, connected),
+            // Heartbeats must not wait for a client.
+            Err(_) => drop(self.jobs.try_send(Job::Tick(connected.clone()))),
+        }
+    }
+
+    fn tick_locked(&self, broker: RwLockWriteGuard<'_, Broker>, connected: &BTreeSet<NodeId>) {
+        self.change_locked(broker, |broker, now, out| {
             broker.set_connected(now, connected);
             broker.tick(now, out);
         });
@@ -227,6 +262,9 @@ impl PubSub {
 
     /// Accepts a message of another node, or drops it if too many wait.
     pub(crate) fn receive(&self, from: NodeId, message: PeerMessage) {
+        if let PeerMessage::Published(message) = message {
+            return self.deliver_later([message], false);
+        }
         let len_bytes = message.len_bytes();
         let waiting_len_bytes = self.received_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
         let has_capacity = waiting_len_bytes == 0 || waiting_len_bytes + len_bytes <= WAITING_LEN_MAX_BYTES;
@@ -238,8 +276,34 @@ impl PubSub {
 
     /// Publishes messages of commands on the thread, or drops them if too much waits for it.
     pub(crate) fn publish_later(&self, messages: Vec<Message>) {
-        if self.jobs.try_send(Job::Publish(messages)).is_err() {
-            tracing::debug!("dropped the messages of a command: too many wait for their delivery");
+        self.deliver_later(messages, true);
+    }
+
+    fn deliver_later(&self, messages: impl IntoIterator<Item = Message>, is_own: bool) {
+        for message in messages {
+            let mut deliveries = self.deliveries.hold();
+            if deliveries.is_empty() {
+                // If the queue is full, the thread is awake.
+                let _ = self.jobs.try_send(Job::Deliver);
+            }
+            if !deliveries.push(message, is_own) {
+                tracing::debug!("dropped a pub/sub message: too many wait for their delivery");
+            }
+        }
+    }
+
+    /// Delivers messages until there is another job.
+    fn next_job(&self, jobs: &Receiver<Job>) -> Option<Job> {
+        loop {
+            let Some(mut waiting) = self.deliveries.hold().pop() else { return jobs.recv().ok() };
+            if !self.broker(|broker| broker.advance(&waiting.message, &mut waiting.fanout)) {
+                self.deliveries.hold().put_back(waiting);
+            } else if waiting.is_own {
+                self.forward(&waiting.message, waiting.fanout.nodes);
+            }
+            if let Ok(job) = jobs.try_recv() {
+                return Some(job);
+            }
         }
     }
 
@@ -249,21 +313,16 @@ impl PubSub {
         // There may be messages already.
         executor.complete(Event::Published);
         let jobs = self.waiting.hold();
-        while let Ok(job) = jobs.recv() {
+        while let Some(job) = self.next_job(&jobs) {
             match job {
                 Job::Receive(from, message) => {
                     self.received_len_bytes.fetch_sub(message.len_bytes(), Ordering::Relaxed);
-                    if let PeerMessage::Published(message) = message {
-                        self.broker(|broker| broker.deliver(&message));
-                    } else {
-                        self.change(|broker, now, out| broker.on_message(now, from, message, out));
-                        file.save(self.broker(Broker::notifications_setting));
-                    }
+                    self.change(|broker, now, out| broker.on_message(now, from, message, out));
+                    file.save(self.broker(Broker::notifications_setting));
                 }
-                Job::Publish(messages) => {
-                    for message in &messages {
-                        self.publish(message);
-                    }
+                Job::Deliver => {}
+                Job::Tick(connected) => {
+                    self.tick_locked(self.broker.write().unwrap_or_else(PoisonError::into_inner), &connected);
                 }
                 Job::Save => file.save(self.broker(Broker::notifications_setting)),
                 Job::Stop => return,
@@ -296,7 +355,7 @@ impl SubscriberInterest for KeyspacePubSub {
     }
 
     fn count(&self, message: &Message) -> usize {
-        self.node.broker(|broker| broker.count(message))
+        self.node.complete(message, Fanout::counting()).count
     }
 
     fn notifications(&self) -> Notifications {

@@ -20,8 +20,6 @@ use std::time::Duration;
 const REFUSAL_INTERVAL_NS: u64 = 2_000_000;
 /// No refusal waits longer, so that clients get it before their own timeouts.
 const REFUSAL_WAIT_MAX_NS: u64 = NS_PER_S;
-/// A write up to this size may exceed the quota, as it may exceed `maxmemory` in Redis.
-const SMALL_LEN_BYTES: usize = 64 << 10;
 
 /// A connection counts for a keyspace until this is dropped.
 #[derive(Debug)]
@@ -90,21 +88,6 @@ impl Keyspace {
             return Ok(());
         };
         self.usage().add_session_request(self.node.clock.now(), rate, closes)
-    }
-
-    /// Checks that a keyspace with Redis data may grow by a request of this size, judging by the shards of this node.
-    /// A large request must fit. A small one is refused once a shard has used its part; if there is a leader,
-    /// that decides.
-    ///
-    /// # Errors
-    /// [`OverQuota::Bytes`].
-    pub fn admit_growth(&self, len_bytes: usize) -> Result<(), OverQuota> {
-        let Some(quota) = self.shard().group.declaration.load().quota_bytes else { return Ok(()) };
-        let used = || self.redis_usage().map(|shard| shard.len_bytes);
-        let share = quota.0 / self.hosted.routing.shards().numbers.len() as u64;
-        let is_too_large = len_bytes > SMALL_LEN_BYTES && used().sum::<u64>() + len_bytes as u64 > quota.0;
-        let is_full = !self.has_leader() && used().any(|used| used > share);
-        if is_too_large || is_full { Err(OverQuota::Bytes(quota.0)) } else { Ok(()) }
     }
 
     /// Counts requests that were over a quota, and waits until their client should learn it.

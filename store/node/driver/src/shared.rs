@@ -342,6 +342,8 @@ pub struct NodeShared {
     pub log_len_bytes: AtomicU64,
     /// The space that these writes have taken on the disk, and the size of the log there now.
     pub log_written_bytes: AtomicU64,
+    /// Its value when the tables were last made durable. Later entries are in memory.
+    pub log_persisted_bytes: AtomicU64,
     pub log_disk_bytes: AtomicU64,
     pub integrity: Integrity,
     /// Syncs of the write-ahead log since the start.
@@ -392,6 +394,7 @@ impl NodeShared {
             has_log_failed: AtomicBool::new(false),
             log_len_bytes: AtomicU64::new(0),
             log_written_bytes: AtomicU64::new(0),
+            log_persisted_bytes: AtomicU64::new(0),
             log_disk_bytes: AtomicU64::new(0),
             integrity: Integrity::default(),
             log_syncs: AtomicU64::new(0),

@@ -7,7 +7,7 @@ use crate::configured_keyspaces::report_differences;
 use crate::crash_file::CrashFile;
 use crate::crash_loop;
 use crate::disk_space::{CHECK_INTERVAL, release_ballast};
-use crate::executor::DiskThreads;
+use crate::executor::Workers;
 use crate::executors::Executors;
 use crate::handle::{Handle, HandleInner};
 use crate::host::Host;
@@ -52,7 +52,7 @@ pub struct Running {
     peer_address: Option<SocketAddr>,
     /// `None` tells the thread of the catalog to end.
     host: Arc<Mutex<Option<(Host, CatalogFollower)>>>,
-    disk: DiskThreads,
+    disk: Workers,
     /// Stop the threads that work at intervals.
     stops: Vec<mpsc::Sender<()>>,
     stop_backup: CancellationToken,
@@ -262,7 +262,8 @@ impl Running {
         let threads = || Threads::new(&node.config.name, &shared);
         let shared_log = Arc::<SharedLog>::default();
         let (maintenance, maintenance_jobs) = maintenance_job::channel();
-        let disk = DiskThreads { log: LogSender::new(shared_log.clone()), maintenance };
+        let pool = Pool::start(node.clock, threads())?;
+        let disk = Workers { pool: pool.clone(), log: LogSender::new(shared_log.clone()), maintenance };
         let peer_address = listeners.first().and_then(|listener| listener.local_addr().ok());
         let (wake_catalog, changes) = mpsc::sync_channel(1);
         let peer_directory = node.peer_directory.clone();
@@ -271,7 +272,6 @@ impl Running {
             MembersChanged { peer_directory, shared: shared.clone(), catalog: wake_catalog, executors };
         let executors =
             Executors::new(&node, listeners, security.clone(), disk.clone(), members_changed.clone());
-        let pool = Pool::start(node.clock, threads())?;
         let mut host = Host { node: node.clone(), executors, pool, members_changed, crash_recovery, seeds };
 
         let declarations = catalog.declarations().clone();

@@ -27,6 +27,7 @@ mod link_report;
 pub mod links;
 mod machine;
 mod node;
+mod overload;
 mod peer;
 pub mod plan;
 mod proximity;
@@ -66,7 +67,7 @@ pub use machine::redis::{
 pub use machine::snapshot::SnapshotReader;
 pub use machine::tables::{StoredState, TableSpace};
 pub use machine::ticket::{Executed, Ticket, TicketOutcome};
-pub use node::Node;
+pub use node::{Loan, Node};
 pub use peer::PeerMessage;
 pub use quorate_consensus::raft::CatchUp;
 pub use quorate_redis_data::PAGE_TABLES;

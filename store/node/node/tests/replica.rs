@@ -5,8 +5,8 @@ use quorate_leaderless::{Body, Config, Epoch, Message, Record, Update};
 use quorate_membership::{ClusterMetadata, Member as Listed, MemberCommand};
 use quorate_node::bugs;
 use quorate_node::{
-    Effect, EntryGuard, Input, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest, Replica,
-    ReplicaOptions, WallClocks,
+    Effect, EntryGuard, Input, Node, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest, Replica,
+    ReplicaOptions, Shard, WallClocks,
 };
 use quorate_redis_data::{Command, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
@@ -106,6 +106,19 @@ fn member(id: u64) -> Listed {
 fn command(args: &str) -> Command {
     let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
     Command::parse(args, 0).expect("a command")
+}
+
+fn request_input(now: Time, sequence: u64, body: ShardRequest, quorum: Quorum) -> Input {
+    let request = RedisRequest {
+        range_end: None,
+        origin: Origin::Here(sequence),
+        body,
+        deadline: Time(now.0 + 5_000_000_000),
+        seen: LogIndex(0),
+        max_staleness: None,
+        is_repeated: false,
+    };
+    Input::Redis { group: GROUP, requests: vec![request], quorum }
 }
 
 impl Cluster {
@@ -212,17 +225,7 @@ impl Cluster {
 
     fn demand(&mut self, node: u64, body: ShardRequest, quorum: Quorum) -> u64 {
         self.last += 1;
-        let deadline = Time(self.now.0 + 5_000_000_000);
-        let request = RedisRequest {
-            range_end: None,
-            origin: Origin::Here(self.last),
-            body,
-            deadline,
-            seen: LogIndex(0),
-            max_staleness: None,
-            is_repeated: false,
-        };
-        self.step(NodeId(node), Input::Redis { group: GROUP, requests: vec![request], quorum });
+        self.step(NodeId(node), request_input(self.now, self.last, body, quorum));
         self.last
     }
 
@@ -591,4 +594,39 @@ fn an_invalid_update_is_not_merged() {
     assert_eq!(cluster.get(2, "GET key"), Reply::Bulk(Bytes::from_static(b"value")));
     cluster.run(2_000);
     cluster.check_agreement();
+}
+
+#[test]
+fn a_lent_shard_gets_its_inputs_in_their_order() {
+    let mut cluster = Cluster::new();
+    cluster.run(1_000);
+    let now = cluster.now;
+    let replica = cluster.members.remove(&NodeId(1)).expect("a member").replica;
+    let read = |sequence| {
+        request_input(now, sequence, ShardRequest::Commands(vec![command("GET k")]), Quorum::default())
+    };
+    let mut node = Node::default();
+    let mut effects = Vec::new();
+    node.add(now, Shard::Leaderless(Box::new(replica)), &mut effects);
+    node.begin_lending();
+    node.step(now, read(1), &mut effects);
+    node.step(now, read(2), &mut effects);
+    assert!(effects.is_empty());
+
+    // The first loan ends early, and a request arrives during it.
+    let mut loan = node.lend().pop().expect("inputs wait");
+    node.step(now, read(3), &mut effects);
+    assert!(node.lend().is_empty());
+    assert!(loan.step(now));
+    node.take_back(loan, &mut effects);
+    let mut loan = node.lend().pop().expect("inputs are left");
+    while loan.step(now) {}
+    node.take_back(loan, &mut effects);
+
+    assert!(node.lend().is_empty());
+    let answered = |effect: &Effect| match effect {
+        Effect::Respond { sequence, .. } => Some(*sequence),
+        _ => None,
+    };
+    assert_eq!(effects.iter().filter_map(answered).collect::<Vec<_>>(), [1, 2, 3]);
 }

@@ -94,11 +94,7 @@ pub fn restore<T, E: std::error::Error + 'static>(
         };
         if let RestoredData::Keys(kv) = &mut data {
             if keyspace.id == DEFAULT_GROUP {
-                let (catalog, _) = Declarations::default().seed(declarations, plan.me);
-                let mut metadata = ClusterMetadata::of_backup(&catalog).expect("it is the first change");
-                // Each node restores by itself, so this cannot be random. The hash covers the salts of all passwords.
-                metadata.hash_secret = kv.state_hash().0 as u64 ^ plan.cluster.0;
-                kv.import_members(metadata);
+                kv.import_members(metadata(plan, declarations, kv));
                 kv.commit()?;
             }
             assert_eq!(kv.applied(), RESTORED, "the log starts at the applied index of the state");
@@ -145,4 +141,13 @@ fn restored_row(cluster: ClusterId, keyspace: &str, data: &RestoredData) -> RowH
     let state = state.0.to_le_bytes();
     let revision = revision.0.to_le_bytes();
     RowHash::new().part(&cluster.0.to_le_bytes()).part(keyspace.as_bytes()).part(&state).part(&revision)
+}
+
+/// The metadata of a cluster whose default keyspace was restored as `kv`.
+fn metadata(plan: &Plan, declarations: &Declarations, kv: &Kv) -> ClusterMetadata {
+    let (catalog, _) = Declarations::default().seed(declarations, plan.me);
+    let mut metadata = ClusterMetadata::of_backup(&catalog).expect("it is the first change");
+    // Each node restores by itself, so this cannot be random. The hash covers the salts of all passwords.
+    metadata.hash_secret = kv.state_hash().0 as u64 ^ plan.cluster.0;
+    metadata
 }

@@ -141,7 +141,7 @@ mod tests {
             hash_secret: 9,
             keyspaces: Box::new(keyspaces),
         };
-        check(&bootstrap, &[&[66, 7, 1], &encoded, &change]);
+        check(&bootstrap, &[&[66, 7, 9, 1], &encoded, &change]);
         check(&MemberCommand::Confirm { id, version: 5 }, &[&[68, 0xac, 0x02, 5]]);
         let arrived = MemberCommand::Arrived { group: GroupId(5), id, epoch: Epoch(7) };
         check(&arrived, &[&[69, 0xac, 0x02, 5, 7]]);

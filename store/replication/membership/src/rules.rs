@@ -25,12 +25,8 @@ impl ClusterMetadata {
             MemberCommand::Bootstrap { members, bootstrap_id, hash_secret, keyspaces }
                 if self.present.is_empty() =>
             {
-                let hash_secret = if self.catalog.version > 0 { self.hash_secret } else { *hash_secret };
-                let first = ClusterMetadata {
-                    hash_secret,
-                    ..ClusterMetadata::of(members.iter().cloned(), *bootstrap_id)
-                };
-                list = self.bootstrapped(first, keyspaces)?;
+                let first = ClusterMetadata::of(members.iter().cloned(), *bootstrap_id);
+                list = self.bootstrapped(first, *hash_secret, keyspaces)?;
             }
             MemberCommand::Bootstrap { .. } => {}
             MemberCommand::Keyspaces(_) if self.present.is_empty() => {
@@ -122,9 +118,12 @@ impl ClusterMetadata {
     fn bootstrapped(
         &self,
         members: ClusterMetadata,
+        hash_secret: u64,
         keyspaces: &crate::CatalogChange,
     ) -> Result<ClusterMetadata, MemberRefusal> {
-        let mut list = ClusterMetadata { catalog: self.catalog.clone(), ..members };
+        // The keyspaces of a restored cluster are open already.
+        let hash_secret = if self.catalog.version > 0 { self.hash_secret } else { hash_secret };
+        let mut list = ClusterMetadata { catalog: self.catalog.clone(), hash_secret, ..members };
         list.catalog.change(keyspaces)?;
         list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
         let ids: Vec<_> = list.catalog.keyspaces.keys().copied().collect();

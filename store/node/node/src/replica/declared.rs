@@ -27,6 +27,7 @@ impl Replica {
     /// Sets which requests the catalog allows. A new replica allows all.
     pub fn follow_gate(&mut self, keyspace: &Keyspace) {
         self.admission = keyspace.admission();
+        self.data.set_quota(keyspace.quota_bytes.map(|quota| quota.0 / u64::from(keyspace.shard_count())));
         self.data.keep_export_to(keyspace.gate.stage.destination());
     }
 

@@ -26,7 +26,7 @@ const DELETED: &[u8] = b"deleted";
 /// Rows are written after this many effects. Writing them delays everything else for a millisecond or two.
 const EFFECTS_MAX: usize = 16_384;
 /// Rows are also written when the changed strings have this size, because their rows are copies.
-pub(super) const UNWRITTEN_LEN_BYTES: usize = 32 << 20;
+pub(super) const UNWRITTEN_LEN_BYTES: usize = 8 << 20;
 /// Rows are written at the latest after this time.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The interval while old pages are being freed, and clients write little.

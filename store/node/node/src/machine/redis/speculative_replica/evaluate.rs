@@ -150,6 +150,9 @@ impl SpeculativeReplica {
 
     /// Executes waiting requests, and proposes one entry if they change anything.
     fn evaluate(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) {
+        while let Some(overdue) = self.queue.pop_overdue(now) {
+            self.respond(overdue.origin, Err(RequestFailure::Overloaded), out);
+        }
         let at = self.clock.now(now);
         let before = self.dataset.savepoint();
         let mut batch = Batch::new(at, term.0, before, Vec::new());
@@ -186,7 +189,7 @@ impl SpeculativeReplica {
         self.queue.end_entry();
         let steps = self.dataset.steps() - steps;
         if steps >= STEPS_PER_TURN && !self.queue.is_empty() {
-            self.queue.pause_until(now + Duration::from_nanos(1));
+            self.queue.end_turn(now);
         }
         self.end_entry(now, term, batch, steps, out);
     }
@@ -987,7 +990,7 @@ mod tests {
                 !matches!(&reply[..], [(1, Reply::Status(_))])
             });
             let refused = refused.count();
-            let set: Vec<Command> = vec![command(&[b"GET", b"0"]), command(&[b"SET", b"a", b"b"])];
+            let set: Vec<Command> = vec![command(&[b"GET", b"0"]), command(&[b"SET", b"a", &[b'x'; 1_000]])];
             leader.send(
                 now,
                 Origin::Here(2),

@@ -241,7 +241,7 @@ impl SpeculativeReplica {
         }
         if self.dataset.steps() >= steps_end && !others.is_empty() {
             // The turn is over. Else, the next request would delay these responses.
-            self.queue.pause_until(now + Duration::from_nanos(1));
+            self.queue.end_turn(now);
         }
         self.close_open_work(now, out);
         others

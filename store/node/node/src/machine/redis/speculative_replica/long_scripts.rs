@@ -48,6 +48,7 @@ impl SpeculativeReplica {
         supervisor.begin(request.origin, others);
         self.execute(now, request, batch, out);
         let ended = supervisor.end();
+        self.dataset.note_script_time(ended.took);
         if ended.is_postponed {
             // The script will run into the same lock again.
             let _ = self.dataset.take_met_lock();

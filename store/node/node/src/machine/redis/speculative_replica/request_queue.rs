@@ -1,6 +1,8 @@
 //! Requests that wait for their execution.
 
+use crate::overload::Overload;
 use crate::redis_messages::{Origin, RedisRequest};
+use quorate_redis_data::ShardRequest;
 use quorate_types::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,7 +14,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct RequestQueue {
-    requests: VecDeque<RedisRequest>,
+    /// A new request has the value of `busy_time` at its arrival.
+    requests: VecDeque<(RedisRequest, Option<Duration>)>,
+    /// The duration of all turns that requests have waited for. A wait for a disk or an election is no overload.
+    busy_time: Duration,
+    busy_since: Option<Time>,
+    overload: Overload,
     /// This many requests get an entry each, because together they were too large for one.
     one_by_one: usize,
     /// The next request has a long-running script, and waits until it can run alone.
@@ -33,7 +40,7 @@ impl RequestQueue {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &RedisRequest> {
-        self.requests.iter()
+        self.requests.iter().map(|(request, _)| request)
     }
 
     /// Adds the request of a client.
@@ -44,38 +51,56 @@ impl RequestQueue {
         if self.requests.len() >= REQUESTS_MAX {
             return Err(request.origin);
         }
-        self.requests.push_back(request);
+        // The steps of transactions and jobs have cost other work already.
+        let may_be_refused = matches!(
+            request.body,
+            ShardRequest::Commands(_) | ShardRequest::Transaction { .. } | ShardRequest::DryRun { .. }
+        );
+        self.requests.push_back((request, may_be_refused.then_some(self.busy_time)));
         Ok(())
     }
 
     /// Adds requests that were accepted before.
     pub fn extend(&mut self, requests: impl IntoIterator<Item = RedisRequest>) {
-        self.requests.extend(requests);
+        self.requests.extend(requests.into_iter().map(|request| (request, None)));
     }
 
     /// Puts a request that was accepted before in front of all others.
     pub fn push_first(&mut self, request: RedisRequest) {
-        self.requests.push_front(request);
+        self.requests.push_front((request, None));
     }
 
     /// Puts requests that were accepted before in front of all others.
     pub fn put_first(&mut self, requests: impl IntoIterator<Item = RedisRequest>) {
-        let mut all: VecDeque<RedisRequest> = requests.into_iter().collect();
+        let mut all: VecDeque<_> = requests.into_iter().map(|request| (request, None)).collect();
         all.append(&mut self.requests);
         self.requests = all;
     }
 
     pub fn pop(&mut self) -> Option<RedisRequest> {
-        self.requests.pop_front()
+        self.requests.pop_front().map(|(request, _)| request)
+    }
+
+    /// Removes the next request if it must be refused because of [overload](crate::overload).
+    pub fn pop_overdue(&mut self, now: Time) -> Option<RedisRequest> {
+        let arrival = self.requests.front()?.1?;
+        if self.overload.refuses(now, self.busy_time - arrival) { self.pop() } else { None }
+    }
+
+    /// The work that began at `now` has used up a turn. The replica handles its other inputs before the next one.
+    pub fn end_turn(&mut self, now: Time) {
+        self.wake(now);
+        self.busy_since = Some(now);
+        self.pause_until(now + Duration::from_nanos(1));
     }
 
     pub fn take_all(&mut self) -> VecDeque<RedisRequest> {
-        std::mem::take(&mut self.requests)
+        self.requests.drain(..).map(|(request, _)| request).collect()
     }
 
     /// Drops the requests for which `keep` is false.
-    pub fn retain(&mut self, keep: impl FnMut(&RedisRequest) -> bool) {
-        self.requests.retain(keep);
+    pub fn retain(&mut self, mut keep: impl FnMut(&RedisRequest) -> bool) {
+        self.requests.retain(|(request, _)| keep(request));
     }
 
     /// The next `count` requests get an entry each.
@@ -103,7 +128,7 @@ impl RequestQueue {
 
     /// The requests of one entry are executed.
     pub fn end_entry(&mut self) {
-        self.runs_alone &= self.requests.front().is_some_and(|request| request.body.runs_scripts());
+        self.runs_alone &= self.requests.front().is_some_and(|(request, _)| request.body.runs_scripts());
         self.one_by_one = self.one_by_one.saturating_sub(1);
     }
 
@@ -133,6 +158,9 @@ impl RequestQueue {
 
     /// Ends the pause if it is over.
     pub fn wake(&mut self, now: Time) {
+        if let Some(since) = self.busy_since.take_if(|since| *since < now) {
+            self.busy_time += now.since(since);
+        }
         if self.paused_until.is_some_and(|until| until <= now) {
             self.resume();
         }
