@@ -1,9 +1,9 @@
 //! The audit log of a node: who changed what, who was refused, and from where. Each line is a JSON object.
 //!
-//! **Problem:** the log must be bounded, and a stranger must not be able to push out the lines that matter.
+//! **Problem:** the log must be bounded, and nobody must be able to push out the lines of somebody else.
 //!
-//! **Idea:** each [kind](AuditKind) of event has its own file with its own limit. A full file replaces its predecessor.
-//! Refusals are also limited per second.
+//! **Idea:** each user has its own file for each [kind](AuditKind) of event, with its own limit. Clients without a
+//! login share one. A full file replaces its predecessor. Refusals are also limited per second.
 //!
 //! **Invariant:** a line reaches the operating system before the client gets its response, or it is counted in the
 //! field `lost` of the next one. The log has no field for values or passwords.
@@ -11,6 +11,7 @@
 use quorate_types::{Lock, SharedSort};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -18,16 +19,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The default size of all files of one kind.
-pub const AUDIT_LEN_BYTES: u64 = 32 << 20;
+/// The default size of the files of one user and kind.
+pub const AUDIT_LEN_BYTES: u64 = 8 << 20;
 /// Further refusals within a second are only counted.
 const REFUSALS_PER_S: u32 = 100;
 /// Further targets of an event are only counted.
 const TARGETS_MAX: usize = 128;
+const TARGETS_LEN_MAX_BYTES: usize = 4 << 10;
+/// How many files of one kind stay open.
+const OPEN_FILES_MAX: usize = 4;
 /// A longer name is cut.
 const NAME_LEN_MAX_BYTES: usize = 512;
-/// How much of each file [`AuditLog::recent`] reads.
-const TAIL_LEN_BYTES: u64 = 1 << 20;
+/// How much [`AuditLog::recent`] reads: of all files together, and at least of each.
+const TAILS_LEN_BYTES: u64 = 8 << 20;
+const TAIL_LEN_MIN_BYTES: u64 = 32 << 10;
 
 quorate_types::named! {
     /// The name of the file of an event.
@@ -49,6 +54,9 @@ quorate_types::named! {
 pub struct AuditEvent {
     /// `None` if the client has not logged in.
     pub user: Option<String>,
+    /// Whether the client has only named that user, without its password.
+    #[serde(skip)]
+    pub is_unproven: bool,
     /// The address of the client.
     pub from: String,
     /// A gRPC method, a Redis command, or an HTTP method.
@@ -82,11 +90,14 @@ pub struct AuditLog {
     /// `None`: nothing is recorded.
     dir: Option<PathBuf>,
     file_len_max_bytes: u64,
-    files: [Mutex<OpenFile>; AuditKind::ALL.len()],
+    /// By kind and user.
+    files: [Mutex<BTreeMap<Option<String>, OpenFile>>; AuditKind::ALL.len()],
 }
 
 #[derive(Default)]
 struct OpenFile {
+    /// The name of the file, without its extension.
+    stem: String,
     /// With its length.
     file: Option<(File, u64)>,
     lost: u64,
@@ -103,7 +114,7 @@ pub fn audit_name(name: &[u8]) -> String {
 }
 
 impl AuditLog {
-    /// The files of each kind have at most `len_max_bytes` together.
+    /// The files of each user and kind have at most `len_max_bytes` together.
     pub(crate) fn new(node: String, dir: Option<PathBuf>, len_max_bytes: u64) -> AuditLog {
         let dir = dir.filter(|_| len_max_bytes > 0);
         AuditLog { node, dir, file_len_max_bytes: len_max_bytes / 2, files: Default::default() }
@@ -116,7 +127,19 @@ impl AuditLog {
 
     fn record_at(&self, now: SystemTime, kind: AuditKind, event: impl FnOnce() -> AuditEvent) {
         let Some(dir) = &self.dir else { return };
-        let mut open = self.files[kind as usize].hold();
+        let event = event();
+        let mut files = self.files[kind as usize].hold();
+        let user = event.user.clone().filter(|_| !event.is_unproven);
+        if files.get(&user).is_none_or(|open| open.file.is_none()) {
+            files
+                .values_mut()
+                .filter(|open| open.file.is_some())
+                .skip(OPEN_FILES_MAX - 1)
+                .for_each(|open| open.file = None);
+        }
+        let open = files
+            .entry(user)
+            .or_insert_with_key(|user| OpenFile { stem: stem(kind, user.as_deref()), ..OpenFile::default() });
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
         open.second =
             (now.as_secs(), if open.second.0 == now.as_secs() { open.second.1.saturating_add(1) } else { 1 });
@@ -124,19 +147,25 @@ impl AuditLog {
             open.lost += 1;
             return;
         }
-        self.write(dir, now, kind, &mut open, event());
+        self.write(dir, now, kind, open, event);
     }
 
     fn write(&self, dir: &Path, now: Duration, kind: AuditKind, open: &mut OpenFile, mut event: AuditEvent) {
-        if event.targets.len() > TARGETS_MAX {
-            let more = event.targets.drain(TARGETS_MAX..).count();
+        let mut len_bytes = 0;
+        let fits = |target: &&String| {
+            len_bytes += target.len();
+            len_bytes <= TARGETS_LEN_MAX_BYTES
+        };
+        let kept = event.targets.iter().take(TARGETS_MAX).take_while(fits).count();
+        if event.targets.len() > kept {
+            let more = event.targets.drain(kept..).count();
             event.targets.push(format!("and {more} more"));
         }
         let lost = Some(std::mem::take(&mut open.lost)).filter(|lost| *lost > 0);
         let record = AuditRecord { time: rfc3339(now), node: self.node.clone(), kind, event, lost };
         let mut line = serde_json::to_vec(&record).expect("it has only texts and numbers");
         line.push(b'\n');
-        if let Err(error) = self.append(dir, kind, open, &line) {
+        if let Err(error) = self.append(dir, open, &line) {
             open.lost = lost.unwrap_or(0) + 1;
             if open.lost.is_power_of_two() {
                 tracing::warn!(%error, lost = open.lost, dir = %dir.display(), "cannot write the audit log");
@@ -144,8 +173,8 @@ impl AuditLog {
         }
     }
 
-    fn append(&self, dir: &Path, kind: AuditKind, open: &mut OpenFile, line: &[u8]) -> io::Result<()> {
-        let [older, newer] = paths(dir, kind);
+    fn append(&self, dir: &Path, open: &mut OpenFile, line: &[u8]) -> io::Result<()> {
+        let [older, newer] = [".1", ""].map(|age| dir.join(format!("{}{age}.jsonl", open.stem)));
         let create = || {
             fs::create_dir_all(dir)?;
             let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&newer)?;
@@ -168,14 +197,20 @@ impl AuditLog {
     /// If a file exists and cannot be read.
     pub fn recent(&self) -> io::Result<Vec<AuditRecord>> {
         let mut records = Vec::<AuditRecord>::new();
-        for path in self.dir.iter().flat_map(|dir| AuditKind::ALL.map(|kind| paths(dir, kind))).flatten() {
+        let Some(dir) = self.dir.as_ref().filter(|dir| dir.exists()) else { return Ok(records) };
+        let mut paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
+        // The older file of each pair comes first.
+        paths.shared_sort_by(Ord::cmp);
+        let tail_len_bytes = (TAILS_LEN_BYTES / paths.len().max(8) as u64).max(TAIL_LEN_MIN_BYTES);
+        for path in paths {
             let mut file = match File::open(path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 file => file?,
             };
-            file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_LEN_BYTES)))?;
+            file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(tail_len_bytes)))?;
             let mut tail = Vec::new();
-            file.take(TAIL_LEN_BYTES).read_to_end(&mut tail)?;
+            file.take(tail_len_bytes).read_to_end(&mut tail)?;
             // The first and the last line can be incomplete.
             let lines = tail.split(|byte| *byte == b'\n');
             records.extend(lines.filter_map(|line| serde_json::from_slice::<AuditRecord>(line).ok()));
@@ -185,9 +220,16 @@ impl AuditLog {
     }
 }
 
-/// The older file of a kind, and the one that gets new lines.
-fn paths(dir: &Path, kind: AuditKind) -> [PathBuf; 2] {
-    [".1", ""].map(|age| dir.join(format!("{}{age}.jsonl", kind.name())))
+/// `KIND` or `KIND-USER`. A name that is unsafe in a path is replaced by its digest.
+fn stem(kind: AuditKind, user: Option<&str>) -> String {
+    let Some(user) = user else { return kind.name().to_owned() };
+    let is_safe =
+        user.len() <= 64 && user.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
+    if is_safe {
+        format!("{}-{user}", kind.name())
+    } else {
+        format!("{}={:032x}", kind.name(), quorate_redis_data::key_digest(user.as_bytes(), 0))
+    }
 }
 
 fn rfc3339(unix: Duration) -> String {
@@ -230,5 +272,31 @@ mod tests {
         std::fs::remove_file(path).unwrap();
         record(&log, 0, AuditKind::Change);
         assert_eq!(log.recent().unwrap().iter().map(|record| record.lost).collect::<Vec<_>>(), [Some(3)]);
+    }
+
+    #[test]
+    fn nobody_pushes_out_the_lines_of_another_user() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = AuditLog::new("n1".to_owned(), Some(dir.path().to_owned()), 20_000);
+        let event = |user: &str, is_unproven| AuditEvent {
+            user: Some(user.to_owned()),
+            is_unproven,
+            ..AuditEvent::default()
+        };
+        log.record(AuditKind::Keyspace, || event("b", false));
+        for (user, is_unproven) in
+            [("a", false), ("b", true), ("B", false), ("b.1", false), ("../b", false)].repeat(20)
+        {
+            log.record(AuditKind::Keyspace, || AuditEvent {
+                targets: vec!["x".repeat(500); 128],
+                ..event(user, is_unproven)
+            });
+        }
+        assert!(log.recent().unwrap().iter().any(|record| record.event == event("b", false)));
+        let sizes: Vec<_> = std::fs::read_dir(dir.path())
+            .unwrap()
+            .map(|file| file.unwrap().metadata().unwrap().len())
+            .collect();
+        assert!(sizes.len() == 11 && sizes.iter().all(|size| *size <= 10_000), "{sizes:?}");
     }
 }
