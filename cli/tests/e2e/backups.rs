@@ -31,6 +31,7 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
     carts.check("HSET cart lamp 2", "1");
     carts.until("WAIT 2 0", "Integer(2)");
     check(&cluster, "root", "backup status", false, "no continuous backup");
+    refuse_wrong_destinations(&cluster);
     root(&cluster, &format!("backup enable {base}/bucket --key-file {base}/key --keep 30d"));
     let shorter = format!("backup enable {base}/bucket --key-file {base}/key --keep 6m");
     check(&cluster, "root", &shorter, false, "shortens the retention from 30 days");
@@ -188,4 +189,9 @@ fn restore_cluster(base: &str, at: &str) {
         format!("backup enable {base}/bucket --key-file {base}/key --endpoints {clients} --user root:pw");
     let text = said(enable);
     assert!(text.contains("the backup of another cluster"), "{text}");
+}
+
+fn refuse_wrong_destinations(cluster: &Cluster) {
+    let no_port = "backup enable s3://bucket/prefix --s3-endpoint http://127.0.0.1:99999";
+    check(cluster, "root", no_port, false, "valid URL");
 }

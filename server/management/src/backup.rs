@@ -23,6 +23,7 @@ use quorate_types::codec::Codec;
 use quorate_types::{Bytes, Lock};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::path::Path;
 use std::sync::Arc;
 
 const SETTINGS_LEN_MAX_BYTES: usize = 8 << 10;
@@ -170,6 +171,10 @@ async fn claim(
         let text = "a continuous backup needs nodes with data directories: use `quorate snapshot save`";
         return Err(json_error(ErrorCode::Conflict, text));
     }
+    if handle.data_dir().is_some_and(|data_dir| is_inside(Path::new(&destination.url), data_dir)) {
+        let text = "the backup would be inside the data directory, and lost together with it: choose another directory";
+        return Err(json_error(ErrorCode::InvalidRequest, text));
+    }
     // Clusters with the same token and names have the same id, but other bootstrap ids.
     let cluster = format!(
         "{}-{:x}",
@@ -236,4 +241,10 @@ fn failed(error: &BucketError) -> Response {
         ErrorCode::Conflict
     };
     json_error(code, &error.to_string())
+}
+
+/// Whether `path`, which need not exist, is in `dir`, also through a link.
+fn is_inside(path: &Path, dir: &Path) -> bool {
+    let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
+    existing.zip(dir.canonicalize().ok()).is_some_and(|(existing, dir)| existing.starts_with(dir))
 }

@@ -79,14 +79,18 @@ impl Bucket {
                 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
         };
         let is_url = |text: &str| {
-            text.parse::<http::Uri>().is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")))
+            // The client for S3 uses both parsers, and panics if one of them fails.
+            url::Url::parse(text).is_ok()
+                && text
+                    .parse::<http::Uri>()
+                    .is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")))
         };
         if destination.key.as_ref().is_some_and(|key| key.len() < KEY_LEN_MIN) {
             return Err(invalid(
                 &"the key needs at least 32 characters: create one with `openssl rand -hex 32`",
             ));
         } else if !destination.endpoint.as_deref().is_none_or(is_url) {
-            return Err(invalid(&"the endpoint must be a URL that begins with http:// or https://"));
+            return Err(invalid(&"the endpoint must be a valid URL that begins with http:// or https://"));
         } else if ![&destination.region, &destination.access_key_id]
             .into_iter()
             .flatten()
