@@ -9,4 +9,7 @@ mod ports;
 mod proc;
 
 pub use ports::{free_port, listen_from};
-pub use proc::{CpuTime, Memory, Process, cgroup_memory_limit_bytes, machine_memory_bytes, run_queue_delay};
+pub use proc::{
+    CpuTime, Memory, Process, cgroup_memory_limit_bytes, machine_memory_bytes, run_queue_delay,
+    thread_cpu_time,
+};

@@ -185,6 +185,8 @@ fn quotas(cluster: &Cluster) {
     let again = "keyspace create small --level linearizable";
     check(cluster, "root", again, false, "user small, role small");
     root(cluster, &format!("{again} --keep-rights"));
+    root(cluster, "user delete small");
+    assert!(!root(cluster, "role list").contains("small"));
 }
 
 /// From causal to linearizable with shards, and back, while clients of two nodes count.

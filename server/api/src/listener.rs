@@ -5,10 +5,10 @@ use crate::http_api;
 use crate::write_batching::Gathered;
 use http::{Request, Response, Version, header};
 use hyper::body::Incoming;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate_driver::{Handle, help_before_sleep};
-use quorate_front_end::connections::Connection;
+use quorate_front_end::connections::{CONNECTION_WINDOW_LEN_BYTES, Connection};
 use quorate_front_end::counters::Method;
 use quorate_front_end::etcd;
 use quorate_front_end::grpc::{self, Body, Status};
@@ -32,8 +32,8 @@ use tokio_util::either::Either;
 const MAX_STREAMS: u32 = 1 << 16;
 /// How much of a call a client may send before the server reads it.
 const STREAM_WINDOW_LEN_BYTES: u32 = 2 << 20;
-/// How much of all calls of a connection a client may send before the server reads it.
-const CONNECTION_WINDOW_LEN_BYTES: u32 = 4 << 20;
+/// The longest path and headers of HTTP/1.1. They are in memory before anybody has logged in.
+const HEAD_LEN_MAX_BYTES: usize = 80 << 10;
 const FRAME_LEN_BYTES: u32 = 64 << 10;
 /// A silent connection gets a keepalive ping after this time, as in etcd.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
@@ -95,7 +95,8 @@ async fn accept(
             () = &mut shutdown => break,
             Some(_) = connections.join_next() => {}
             socket = listener.next() => {
-                if let Some(permit) = permits.enter() {
+                let needs_login = server.default_keyspace().keyspace.local_view().auth().is_enabled();
+                if let Some(permit) = permits.enter(server.options.memory.accounts(), needs_login) {
                     let served = connection(server.clone(), silent.clone(), handshakes.clone(), socket, permit);
                     connections.spawn_on(served, threads.next());
                 }
@@ -123,12 +124,14 @@ async fn connection(
         Ok(socket) => socket,
         Err(error) => return tracing::debug!(%error, "a connection was lost immediately"),
     };
+    let mut closed = permit.stalled();
     let mut stopping = server.stopping();
     let spoke = tokio::select! {
         spoke = silent.run(tokio::time::timeout(FIRST_BYTE_TIMEOUT, socket.has_input())) => {
             matches!(spoke, Some(Ok(true)))
         }
         () = stopping.raised() => false,
+        () = closed.raised() => false,
     };
     if !spoke {
         return;
@@ -140,6 +143,7 @@ async fn connection(
             let shaken = tokio::select! {
                 shaken = handshakes.accept(socket) => shaken,
                 () = stopping.raised() => return,
+                () = closed.raised() => return,
             };
             match shaken {
                 Ok((stream, peer)) => (Either::Right(Box::new(stream)), peer),
@@ -147,7 +151,8 @@ async fn connection(
             }
         }
     };
-    serve_connection(server.for_peer(&peer, permit), stream, peer).await;
+    let server = server.for_peer(&peer, permit);
+    server.fairly(serve_connection(server.clone(), stream, peer)).await;
 }
 
 /// Serves a connection until it ends or the server stops. `server` belongs to this connection.
@@ -158,8 +163,8 @@ where
     let mut stopping = server.stopping();
     let mut stalled = server.connection.stalled();
     let client = server.client.clone();
+    let builder = builder(CallExecutor(server.clone()));
     let front = ConnectionService { server, peer };
-    let builder = builder();
     let stream = Gathered::new(AuthorityRewriter::new(stream));
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), front));
     let has_calls = || client.has_open_calls();
@@ -178,9 +183,19 @@ where
     }
 }
 
-fn builder() -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new());
+/// Runs the requests of a connection with HTTP/2.
+#[derive(Clone)]
+struct CallExecutor(Arc<Server>);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for CallExecutor {
+    fn execute(&self, call: F) {
+        tokio::spawn(self.0.fairly(call));
+    }
+}
+
+fn builder(executor: CallExecutor) -> Builder<CallExecutor> {
+    let mut builder = Builder::new(executor);
+    builder.http1().max_buf_size(HEAD_LEN_MAX_BYTES).timer(TokioTimer::new());
     builder
         .http2()
         .timer(TokioTimer::new())

@@ -183,3 +183,12 @@ pub(crate) fn outcome_of(reply: &Reply) -> String {
     ];
     known.into_iter().find(|code| text.starts_with(code.as_bytes())).unwrap_or("ERR").to_owned()
 }
+
+/// Marks an HTTP response whose refusal is in the log already.
+#[derive(Clone, Copy, Debug)]
+pub struct Recorded;
+
+/// The key of a refused write. It is the source of its status, which no client sees.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct DeniedKey(pub String);

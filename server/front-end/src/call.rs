@@ -370,7 +370,11 @@ impl Rpc {
                     AuditEvent { targets, ..self.audit_event() },
                 ))
             });
-        let done = self.propose(command, session).await;
+        let key = self.principal.name().and_then(|_| first_key(&command).cloned());
+        let mut done = self.propose(command, session).await;
+        if let (Err(status), Some(key)) = (&mut done, key) {
+            status.set_source(Arc::new(audit::DeniedKey(quorate_driver::audit_name(&key))));
+        }
         if let Some(audited) = audited {
             audited.end(match &done {
                 Ok(_) => Some(audit::OK.to_owned()),
@@ -410,7 +414,8 @@ impl Rpc {
         self.admit(&command, session).await?;
         first_key(&command).into_iter().for_each(|key| self.served.keyspace.count_key(key));
         self.end_step("admit", start);
-        let envelope = Envelope { by: self.by(), session, ..command.into() };
+        let ceiling = self.served.keyspace.quota().ceiling(&self.served.keyspace.local_view());
+        let envelope = Envelope { by: self.by(), session, ceiling, ..command.into() };
         let (response, permit) = if can_be_large(&envelope.command) {
             Box::pin(self.execute_with_budget(envelope)).await?
         } else {

@@ -7,6 +7,7 @@
 
 use crate::options::ServerOptions;
 use crate::tls::PeerIdentity;
+use quorate_redis_server::Charge;
 use quorate_types::Lock;
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -35,6 +36,8 @@ pub(crate) enum Origin {
     Address(IpAddr),
     /// A certificate with a name.
     Certificate(u64),
+    /// The account of a user.
+    User(u64),
 }
 
 /// The part of an IPv6 address that identifies a network.
@@ -82,6 +85,15 @@ impl Bound {
 pub(crate) struct Open {
     client: Arc<Client>,
     is_stream: bool,
+    _charge: Option<Charge>,
+}
+
+impl Open {
+    /// The same call with its memory.
+    pub(crate) fn with(mut self, charge: Charge) -> Open {
+        self._charge = Some(charge);
+        self
+    }
 }
 
 impl Client {
@@ -96,7 +108,7 @@ impl Client {
 
     /// Starts a call; `None` if too many are open.
     pub(crate) fn open_call(self: &Arc<Self>) -> Option<Open> {
-        self.calls.take().then(|| Open { client: self.clone(), is_stream: false })
+        self.calls.take().then(|| Open { client: self.clone(), is_stream: false, _charge: None })
     }
 
     /// Whether a call is open. Streams do not count.
@@ -106,7 +118,7 @@ impl Client {
 
     /// Starts a stream; `None` if too many are open.
     pub(crate) fn open_stream(self: &Arc<Self>) -> Option<Open> {
-        self.streams.take().then(|| Open { client: self.clone(), is_stream: true })
+        self.streams.take().then(|| Open { client: self.clone(), is_stream: true, _charge: None })
     }
 
     /// Adds a watcher; false if there are too many.

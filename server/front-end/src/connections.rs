@@ -11,13 +11,19 @@
 use crate::flag::Flag;
 use crate::slow_log::Limit;
 use quorate_driver::ConnectionPermits;
+use quorate_redis_server::{Accounts, Charge, Holder, Owner, PortKind};
 use quorate_tls::Incomplete;
+use quorate_types::Lock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 use tokio::sync::watch;
 
+/// How much of all calls of a connection a client may send before the server reads it.
+pub const CONNECTION_WINDOW_LEN_BYTES: u32 = 4 << 20;
 const DEFAULT_MAX: usize = 16_384;
+/// How many connections can exceed the limit, because they replace those of strangers.
+const CLOSING_MAX: usize = 16;
 
 /// A limit on connections. Clones share it.
 #[derive(Clone, Debug)]
@@ -40,6 +46,9 @@ struct Shared {
 pub struct Connection {
     shared: Arc<Shared>,
     stalled: watch::Sender<bool>,
+    /// Its part of the account of its user.
+    pub holder: Arc<Holder>,
+    window: Mutex<Weak<Charge>>,
     pub(crate) responses: PendingResponses,
     /// The number of login attempts that have not succeeded, for [`Claim`](crate::passwords::Claim).
     pub(crate) login_attempts: AtomicU64,
@@ -74,16 +83,23 @@ impl Connections {
         self.0.silent.clone()
     }
 
-    /// Adds a connection. `None` if there are too many, which is logged and counted.
-    pub fn enter(&self) -> Option<Connection> {
+    /// Adds a connection. `None` if there are too many and all have logged in, which is logged and counted.
+    pub fn enter(&self, accounts: &Arc<Accounts>, needs_login: bool) -> Option<Connection> {
         let shared = &self.0;
         let more = |open| (open < shared.max).then_some(open + 1);
-        if shared.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok() {
+        let has_room = shared.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok();
+        // A connection that is closed counts for another moment.
+        if has_room || self.open() < shared.max + CLOSING_MAX && accounts.close_stranger(PortKind::Http) {
+            shared.open.fetch_add(usize::from(!has_room), Ordering::Relaxed);
             let shared = shared.clone();
             let stalled = watch::Sender::new(false);
+            let closed = stalled.clone();
+            let holder = accounts.open(PortKind::Http, needs_login, move || _ = closed.send_replace(true));
             return Some(Connection {
                 shared,
                 stalled,
+                holder,
+                window: Mutex::default(),
                 responses: PendingResponses::default(),
                 login_attempts: AtomicU64::new(0),
                 permits: Mutex::default(),
@@ -123,7 +139,7 @@ impl Connections {
 impl Connection {
     /// For calls without a connection.
     pub fn none() -> Self {
-        Connections::new(1).enter().expect("the limit allows one")
+        Connections::new(1).enter(&Accounts::new(0), false).expect("the limit allows one")
     }
 
     /// Closes the connection, because its client does not read and others need the memory.
@@ -138,6 +154,22 @@ impl Connection {
                 "closing a client connection: the client does not read its responses, or does not finish its requests"
             );
         }
+    }
+
+    /// Counts what HTTP/2 receives for the requests of a user while they wait. All of them share one window.
+    pub(crate) fn charge_window(&self) -> Option<Arc<Charge>> {
+        self.holder.user_id()?;
+        let mut window = self.window.hold();
+        let charge = window
+            .upgrade()
+            .unwrap_or_else(|| Arc::new(self.holder.charge(CONNECTION_WINDOW_LEN_BYTES as usize)));
+        *window = Arc::downgrade(&charge);
+        Some(charge)
+    }
+
+    /// As [`Holder::assign`].
+    pub(crate) fn assign(&self, owner: Owner<'_>) -> bool {
+        self.holder.assign(owner, self.shared.max)
     }
 
     /// Raised when the connection must be closed.
@@ -161,15 +193,17 @@ impl Drop for Connection {
 #[cfg(test)]
 mod tests {
     use super::Connections;
+    use quorate_redis_server::Accounts;
 
     #[test]
     fn a_closed_connection_frees_its_slot() {
         let connections = Connections::new(2);
-        let permits = [connections.enter(), connections.enter()];
-        assert!(permits.iter().all(Option::is_some) && connections.enter().is_none());
+        let permits =
+            [connections.enter(&Accounts::new(0), false), connections.enter(&Accounts::new(0), false)];
+        assert!(permits.iter().all(Option::is_some) && connections.enter(&Accounts::new(0), false).is_none());
         assert_eq!((connections.open(), connections.refused()), (2, 1));
         drop(permits);
-        assert!(connections.enter().is_some());
+        assert!(connections.enter(&Accounts::new(0), false).is_some());
         assert_eq!(connections.open(), 0);
     }
 }

@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{Extensions, HeaderMap, header};
 use quorate_kv::Auth;
+use quorate_redis_server::Owner;
 use std::time::SystemTime;
 use tonic::Status;
 
@@ -23,8 +24,27 @@ const BASIC: &str = "Basic ";
 /// Checks the credentials of a request. Wrong ones give a principal without any right.
 ///
 /// # Errors
-/// Too many passwords wait for their check.
+/// Too many passwords wait for their check, or the user has too many connections.
 pub(crate) async fn authenticate(
+    server: &Server,
+    auth: &Auth,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<Principal, Status> {
+    let principal = identify(server, auth, headers, extensions).await?;
+    // A token that has expired leaves the connection with its user.
+    if let Some(user) = principal.name()
+        && server.connection.holder.user_id() != server.assign(user)?
+    {
+        // What follows is measured for this user, from the next poll on.
+        tokio::task::yield_now().await;
+    } else if !auth.is_enabled() {
+        server.connection.assign(Owner::Anybody);
+    }
+    Ok(principal)
+}
+
+async fn identify(
     server: &Server,
     auth: &Auth,
     headers: &HeaderMap,

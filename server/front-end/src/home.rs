@@ -101,7 +101,7 @@ impl Home {
         let keyspace = &self.served.keyspace;
         let view = keyspace.local_view();
         let quota_bytes = keyspace.quota().len_bytes;
-        let needed_bytes = view.live_len_bytes() + len_bytes as u64 + quota_bytes / RESERVE_SHARE;
+        let needed_bytes = view.used_len_bytes() + len_bytes as u64 + quota_bytes / RESERVE_SHARE;
         let is_full = (quota_bytes > 0 && needed_bytes > quota_bytes) || view.has_alarm(AlarmKind::NoSpace);
         if !is_full {
             return Ok(());

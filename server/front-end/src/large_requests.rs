@@ -72,10 +72,10 @@ impl MemoryWaiter<'_> {
     /// Waits for the client's turn to use about `len_bytes` of `budget`.
     pub async fn capacity(self, budget: &Budget, len_bytes: u64) -> Result<Permit, Status> {
         // Memory is usually available, and a timer is expensive.
-        if let Some(permit) = budget.take_now(self.server.client.id, len_bytes) {
+        if let Some(permit) = budget.take_now(self.server.client_id(), len_bytes) {
             return Ok(permit);
         }
-        let permit = budget.take(self.server.client.id, len_bytes);
+        let permit = budget.take(self.server.client_id(), len_bytes);
         tokio::time::timeout(self.timeout, permit).await.map_err(|_| {
             // A shorter deadline is the client's choice.
             let is_refusal = self.timeout >= Duration::from_secs(1);

@@ -23,6 +23,7 @@ const RECEIVE_SLACK_LEN_BYTES: usize = 512 << 10;
 pub(crate) const PARSED_LEN_MAX_BYTES: usize = 64 << 20;
 /// The bounds of the memory for one etcd request. No client accepts a response above 2 GiB, which needs twice that.
 const REQUEST_MEMORY_BYTES: (u64, u64) = (128 << 20, 4 << 30);
+const BUDGET_MIN_BYTES: usize = 16 << 20;
 /// A metrics port has its own limit, so that monitoring works even if clients use all other connections.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 
@@ -155,6 +156,21 @@ impl Default for ServerOptions {
 }
 
 impl ServerOptions {
+    /// Sets the memory limit, and reduces the budgets on a small node.
+    pub fn set_memory(&mut self, memory: Memory) {
+        let max_bytes = usize::try_from(memory.max()).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
+        let budgets = [
+            (&mut self.read_budget_len_bytes, 4),
+            (&mut self.response_budget_len_bytes, 16),
+            (&mut self.request_budget_len_bytes, 16),
+            (&mut self.write_budget_len_bytes, 16),
+        ];
+        for (len_bytes, share) in budgets {
+            *len_bytes = (max_bytes / share).max(BUDGET_MIN_BYTES).min(*len_bytes);
+        }
+        self.memory = memory;
+    }
+
     /// The limit on connections to this port.
     pub fn port_connections(&self) -> Connections {
         match self.port {

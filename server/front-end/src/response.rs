@@ -2,7 +2,10 @@
 
 use crate::access::Principal;
 use crate::admission::authorize;
+use crate::budget::SHORT_LEN_BYTES;
+use crate::client::Open;
 use crate::{credentials, gate};
+use quorate_redis_server::Charge;
 
 use crate::call::Rpc;
 use crate::counters::Method;
@@ -30,6 +33,9 @@ const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
 const TXN_DECODED_AT_ONCE_LEN_BYTES: usize = 64 << 10;
 /// A transaction with up to this number of operations needs no budget.
 const FREE_OPERATIONS: usize = 16;
+/// The charge for a call includes a message of this length.
+const FREE_LEN_BYTES: usize = 2 << 10;
+
 /// A response in progress.
 pub type PendingResponse = Pin<Box<dyn Future<Output = Response<Body>> + Send>>;
 
@@ -67,7 +73,9 @@ async fn exchange(
     request: Request<Incoming>,
     handle: Handler,
 ) -> Response<Body> {
-    let Some(open) = server.client.open_call() else { return too_many(&server, method) };
+    let Some(open) = charged(&server, server.client.open_call(), &request) else {
+        return too_many(&server, method);
+    };
     let started = Instant::now();
     let (parts, body) = request.into_parts();
     let trace = RequestTrace::begin(&server.handle, method, &parts.headers);
@@ -91,6 +99,7 @@ async fn exchange(
                 call.check_right()?;
             }
             len_bytes = bytes.len();
+            let _charge = charge_message(&server, len_bytes)?;
             call.request_len_bytes = len_bytes;
             server.counters.received(messages.received_len_bytes());
             if let Some((steps, start)) = begun {
@@ -113,14 +122,10 @@ async fn exchange(
         Ok(Reply { frame, session, write_session, permit }) => {
             handled.sent(frame.len());
             handled.with(Code::Ok);
-            let permit = permit.unwrap_or_else(|| own.responses.charge(own.client.id, 1));
+            let permit = permit.unwrap_or_else(|| own.responses.charge(own.client_id(), 1));
             let frame = permit.hold(frame, &own.connection);
             let body = Body::Unary { frame: Some(frame), trailers: Some(ok_trailers()) };
-            let mut response = respond(body, session);
-            if let Some(id) = write_session {
-                response.headers_mut().insert(numbered::HEADER, id);
-            }
-            response
+            with_write_session(respond(body, session), write_session)
         }
         Err(status) => {
             handled.with(status.code());
@@ -128,6 +133,23 @@ async fn exchange(
             refuse(&status)
         }
     }
+}
+
+fn with_write_session(mut response: Response<Body>, id: Option<http::HeaderValue>) -> Response<Body> {
+    if let Some(id) = id {
+        response.headers_mut().insert(numbered::HEADER, id);
+    }
+    response
+}
+
+fn charged(server: &Server, open: Option<Open>, request: &Request<Incoming>) -> Option<Open> {
+    Some(open?.with(server.charge_request(request.headers())?))
+}
+
+/// A long message has a part of a budget. A short one may have been much shorter before it was unpacked.
+fn charge_message(server: &Server, len_bytes: usize) -> Result<Option<Charge>, Status> {
+    let charge = || server.connection.holder.try_charge(2 * len_bytes).ok_or_else(error::overloaded);
+    (FREE_LEN_BYTES..=SHORT_LEN_BYTES).contains(&len_bytes).then(charge).transpose()
 }
 
 fn is_long_txn(request: &Bytes) -> bool {
@@ -139,6 +161,7 @@ fn audit_denial(server: &Server, principal: &Principal, method: Method, request:
         server.handle.audit().record(AuditKind::Refusal, || AuditEvent {
             outcome: status.message().to_owned(),
             keyspace: gate::named_keyspace(&request.headers),
+            targets: std::error::Error::source(status).map(ToString::to_string).into_iter().collect(),
             ..principal.audit_event(method.name())
         });
     }
@@ -180,7 +203,9 @@ where
     F: FnOnce(Rpc, Messages<Incoming>) -> R,
     R: Future<Output = Result<Streamed, Status>>,
 {
-    let Some(open) = server.client.open_stream() else { return too_many(&server, method) };
+    let Some(open) = charged(&server, server.client.open_stream(), &request) else {
+        return too_many(&server, method);
+    };
     let handled = Handled::new(server.counters.clone(), method, open);
     let (parts, body) = request.into_parts();
     let messages = Messages::new(body, server.message_len_max_bytes(method))

@@ -2,11 +2,12 @@
 
 use crate::access::{Tokens, rights};
 use crate::budget::{Budget, Inbox, Outbox, Requests};
-use crate::client::{Client, Clients};
+use crate::client::{Client, ClientId, Clients, Origin};
 use crate::command_keys::CommandKeys;
 use crate::connections::Connection;
 use crate::counters::{Counters, Method};
 use crate::flag::Flag;
+use crate::grpc::Status;
 use crate::leadership::Leadership;
 use crate::limits::NodeLimits;
 use crate::options::ServerOptions;
@@ -17,12 +18,14 @@ use crate::redis::RedisStore;
 use crate::renewals::Renewals;
 use crate::slow_log::SlowLog;
 use crate::tls::PeerIdentity;
+use http::HeaderMap;
 use quorate_archive::driver::{Bucket, Settings};
 use quorate_driver::{Handle, Keyspace, RequestOptions, Timing};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::ClusterVersion;
 use quorate_node::ShardStatus;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
+use quorate_redis_server::{Charge, Owner, run_fairly};
 use quorate_types::{Lock, LogIndex, Term};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -33,8 +36,9 @@ use tokio::task::{AbortHandle, JoinSet};
 
 /// Maximum number of concurrent backups. Further ones are rejected.
 const SNAPSHOTS_MAX: usize = 2;
-/// Maximum number of calls that wait for a lock or an election, or observe one. Further ones are rejected.
-const WAITING_MAX: usize = 10_000;
+/// The memory of the tasks and buffers of a request, and of each header without its text.
+pub(crate) const REQUEST_BYTES: usize = 12 << 10;
+const HEADER_BYTES: usize = 128;
 
 /// Each connection has a copy with its own client.
 #[derive(Clone)]
@@ -68,8 +72,6 @@ pub struct Server {
     pub(crate) passwords: Arc<Passwords>,
     /// A permit for each concurrent backup.
     pub(crate) snapshots: Arc<Semaphore>,
-    /// A permit for each call that may wait for its turn.
-    pub waiting: Arc<Semaphore>,
     pub command_keys: Arc<CommandKeys>,
     pub overviews: Arc<Overviews>,
     /// The bucket that restores read, with its connections.
@@ -129,7 +131,6 @@ impl Server {
         let decoded = Budget::new(options.request_budget_len_bytes);
         let records = Budget::new(options.response_budget_len_bytes);
         let snapshots = Arc::new(Semaphore::new(SNAPSHOTS_MAX));
-        let waiting = Arc::new(Semaphore::new(WAITING_MAX));
         let stopping = watch::Sender::new(false);
         let counters = options.counters.clone();
         let slow = Arc::new(SlowLog::new(options.slow_call));
@@ -160,7 +161,6 @@ impl Server {
             tokens,
             passwords,
             snapshots,
-            waiting,
             command_keys,
             overviews: Arc::default(),
             bucket: Arc::default(),
@@ -182,6 +182,39 @@ impl Server {
         Arc::new(Server { client, connection: Arc::new(connection), ..self.clone() })
     }
 
+    /// The client as budgets see it. The connections of a user share one part, whichever addresses they have.
+    #[must_use]
+    pub fn client_id(&self) -> ClientId {
+        let origin = self.connection.holder.user_id().map_or(self.client.id.origin, Origin::User);
+        ClientId { origin, ..self.client.id }
+    }
+
+    /// Counts the memory of an open request or stream. `None` if its client has too many.
+    #[must_use]
+    pub fn charge_request(&self, headers: &HeaderMap) -> Option<Charge> {
+        let header_bytes: usize =
+            headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len()).sum();
+        self.connection.holder.try_charge(REQUEST_BYTES + header_bytes)
+    }
+
+    /// The connection belongs to this user from now on. Returns the id of its account.
+    pub(crate) fn assign(&self, user: &str) -> Result<Option<u64>, Status> {
+        if !self.connection.assign(Owner::User(user)) {
+            return Err(Status::resource_exhausted(
+                "this user has its share of the connections of this node: close some",
+            ));
+        }
+        Ok(self.connection.holder.user_id())
+    }
+
+    /// Runs a task that works for this connection, on other threads while its user is busy.
+    pub fn fairly<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        task: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        run_fairly(self.connection.holder.clone(), quorate_driver::help_before_sleep, Box::pin(task))
+    }
+
     /// The memory of requests and unread responses, by purpose.
     pub fn held_len_bytes(&self) -> [(&'static str, u64); 5] {
         [
@@ -195,7 +228,7 @@ impl Server {
 
     /// The memory budget for streams to this client.
     pub(crate) fn outbox(&self) -> Outbox {
-        self.messages.outbox(self.client.id, self.connection.clone())
+        self.messages.outbox(self.client_id(), self.connection.clone())
     }
 
     /// The maximum length of a message for this method.
@@ -205,7 +238,7 @@ impl Server {
 
     /// The memory budget for requests of this client.
     pub fn inbox(&self) -> Inbox {
-        self.requests.inbox(self.client.id, self.connection.clone())
+        self.requests.inbox(self.client_id(), self.connection.clone())
     }
 
     /// The keyspace of requests that do not select one.

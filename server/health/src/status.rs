@@ -219,6 +219,8 @@ pub struct SplitStatus {
 pub struct HistoryStatus {
     pub revision: i64,
     pub compacted_revision: i64,
+    /// The size of the old values and the leases. The quota counts it, too.
+    pub len_bytes: u64,
     pub is_compacted_automatically: bool,
     pub quota_bytes: Option<u64>,
     /// etcd's alarm `NOSPACE`.
@@ -370,6 +372,25 @@ pub struct MemoryStatus {
     pub max_bytes: Option<u64>,
     /// Whether it refuses Redis writes because of `maxmemory`.
     pub is_full: bool,
+    /// The Redis data of all keyspaces, including dropped ones.
+    pub data_bytes: u64,
+    /// The newest log entries, the write buffers and the block cache.
+    pub storage_bytes: u64,
+    /// Long requests and responses of etcd and HTTP clients.
+    pub request_bytes: u64,
+    /// Connections, streams, subscriptions and unread replies.
+    pub client_bytes: u64,
+    /// The ten users with the largest parts of that.
+    pub users: Vec<UserUsage>,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct UserUsage {
+    /// `null` for clients without a login.
+    pub name: Option<String>,
+    pub connections: u64,
+    pub memory_bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]

@@ -4,6 +4,7 @@
 //! for each batch of commands. A client that lists the others reads their states one by one. The list of connections is
 //! locked only when a client connects or disconnects, never by a command that accesses data.
 
+use crate::accounts::{Accounts, PortKind};
 use crate::connected::{Connected, Traffic};
 use quorate_tls::ClientAddress;
 use quorate_types::Lock;
@@ -102,7 +103,7 @@ impl List {
 }
 
 impl Clients {
-    /// Adds a connection, unless `max` others are open. Then the oldest one that has never sent anything is closed.
+    /// Adds a connection, unless `max` others are open. Then the oldest one without a login or a request is closed.
     /// Otherwise, anybody who can reach the port could block all clients without sending a byte.
     pub(crate) fn enter(
         self: &Arc<Self>,
@@ -110,9 +111,10 @@ impl Clients {
         local_address: ClientAddress,
         max: usize,
         now: Instant,
+        accounts: &Arc<Accounts>,
     ) -> Option<Entry> {
         let mut list = self.list.hold();
-        if list.open.len() >= max {
+        if list.open.len() >= max && !accounts.close_stranger(PortKind::Redis) {
             let is_silent = |connected: &&Arc<Connected>| {
                 let is_old = now.saturating_duration_since(connected.since) > SILENCE;
                 is_old && !connected.is_closed() && connected.seen().traffic.received_len_bytes == 0
@@ -124,7 +126,7 @@ impl Clients {
             silent.close();
         }
         list.last_id += 1;
-        let connected = Arc::new(Connected::new(list.last_id, address, local_address));
+        let connected = Connected::open(list.last_id, address, local_address, accounts);
         list.open.insert(connected.id, connected.clone());
         Some(Entry { clients: self.clone(), connected })
     }
@@ -209,7 +211,7 @@ mod tests {
     fn silent_connections_are_evicted() {
         let clients = Arc::new(Clients::default());
         let address = ClientAddress::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
-        let enter = |now| clients.enter(address.clone(), address.clone(), 2, now);
+        let enter = |now| clients.enter(address.clone(), address.clone(), 2, now, &crate::Accounts::new(0));
         let soon = Instant::now();
         let later = Instant::now() + SILENCE + Duration::from_secs(1);
         let speaking = enter(soon).expect("below the limit");

@@ -1,5 +1,6 @@
 //! The state of a connection that other connections can read.
 
+use crate::accounts::{Accounts, Holder, PortKind};
 use crate::store::{Homes, Login};
 use bytes::Bytes;
 use quorate_resp::Protocol;
@@ -8,8 +9,8 @@ use quorate_types::{GroupId, Lock};
 use std::collections::BTreeSet;
 use std::ops::{AddAssign, Sub};
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Instant;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -108,12 +109,27 @@ pub(crate) struct Connected {
     /// Notified when `is_ending` is set.
     ending: Notify,
     /// Memory that the node uses for it.
-    pub(crate) held_len_bytes: AtomicUsize,
+    pub(crate) holder: Arc<Holder>,
     seen: Mutex<ClientInfo>,
 }
 
 impl Connected {
-    pub(crate) fn new(id: u64, address: ClientAddress, local_address: ClientAddress) -> Connected {
+    pub(crate) fn open(
+        id: u64,
+        address: ClientAddress,
+        local_address: ClientAddress,
+        accounts: &Arc<Accounts>,
+    ) -> Arc<Connected> {
+        Arc::new_cyclic(|this: &Weak<Connected>| {
+            let this = this.clone();
+            let holder = accounts.open(PortKind::Redis, false, move || {
+                this.upgrade().iter().for_each(|connected| connected.close());
+            });
+            Connected::new(id, address, local_address, holder)
+        })
+    }
+
+    fn new(id: u64, address: ClientAddress, local_address: ClientAddress, holder: Arc<Holder>) -> Connected {
         let now = Instant::now();
         let seen = ClientInfo {
             name: Bytes::new(),
@@ -148,7 +164,7 @@ impl Connected {
             is_closed: AtomicBool::new(false),
             is_ending: AtomicBool::new(false),
             ending: Notify::new(),
-            held_len_bytes: AtomicUsize::new(0),
+            holder,
             seen: Mutex::new(seen),
         }
     }
@@ -161,6 +177,9 @@ impl Connected {
     /// Sets the task that serves the connection.
     pub(crate) fn served_by(&self, task: AbortHandle) {
         self.task.set(task).expect("a connection is served by one task");
+        if self.is_closed() {
+            self.close();
+        }
     }
 
     pub(crate) fn set_idle(&self, is_idle: bool) {

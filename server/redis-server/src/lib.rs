@@ -14,6 +14,8 @@
 
 #![forbid(unsafe_code)]
 
+mod accounts;
+mod busy_time;
 mod client_memory;
 mod clients;
 mod commands;
@@ -25,6 +27,7 @@ mod listener;
 mod mailbox;
 mod memory;
 mod monitors;
+mod separation;
 
 mod failure;
 mod outages;
@@ -39,6 +42,7 @@ mod transaction;
 mod visible_topics;
 mod wire;
 
+pub use accounts::{AccountUsage, Accounts, Charge, Holder, Owner, PortKind};
 pub use commands::sentinel::{MASTER_NAME, sentinel_master};
 pub use config::Config;
 pub use failure::CommandFailure;
@@ -46,5 +50,6 @@ pub use info::{Address, DatabaseInfo, Info, Node, ShardInfo, Synced};
 pub use listener::{ServeError, serve};
 pub use memory::Memory;
 pub use quorate_redis_data::VALUE_LEN_MAX_BYTES;
+pub use separation::run_fairly;
 pub use store::{AuthFailure, Client, DumpFile, Homes, Login, Quorum, Session, Store};
 pub use threads::Threads;

@@ -1,9 +1,11 @@
 //! A port: accepts connections and assigns each one to a thread.
 
+use crate::accounts::Owner;
 use crate::config::Config;
 use crate::connection::{Connection, forget_tracked_keys};
 use crate::outages::{self, Outages};
 use crate::port::Port;
+use crate::separation::run_fairly;
 use crate::state::ConnectionState;
 use crate::store::{Client, Homes, Store};
 use crate::table;
@@ -131,9 +133,13 @@ fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages<(Homes, u
 /// Accepts a connection, if there are not too many.
 fn admit<S: Store>(new: NewConnection, port: &Arc<Port>, store: &S, threads: &Threads) -> io::Result<()> {
     let clients_max = port.changeable.clients_max.load(Ordering::Relaxed);
-    let Some(entry) =
-        port.clients.enter(new.address.clone(), new.local_address()?, clients_max, Instant::now())
-    else {
+    let Some(entry) = port.clients.enter(
+        new.address.clone(),
+        new.local_address()?,
+        clients_max,
+        Instant::now(),
+        port.config.memory.accounts(),
+    ) else {
         store.on_too_many_clients();
         // This short message fits into the socket's buffer, or is lost.
         let _ = new.socket.send(b"-ERR max number of clients reached\r\n");
@@ -148,12 +154,16 @@ fn admit<S: Store>(new: NewConnection, port: &Arc<Port>, store: &S, threads: &Th
     let connected = entry.connected.clone();
     let state = ConnectionState::new(port.clone(), entry, store.databases());
     let store = store.clone();
-    let task = threads.next().spawn(async move {
+    if store.needs_login() {
+        connected.holder.assign(Owner::Stranger, clients_max);
+    }
+    let task = Box::pin(async move {
         let id = state.connected().id;
         if let Err(error) = serve_connection(new, store, state).await {
             tracing::debug!(client = id, %error, "a connection ended");
         }
     });
+    let task = threads.next().spawn(run_fairly(connected.holder.clone(), port.config.before_sleep, task));
     connected.served_by(task.abort_handle());
     Ok(())
 }

@@ -59,7 +59,7 @@ impl Queue {
 
 impl Mailbox {
     pub(crate) fn open(port: Arc<Port>, connected: Arc<Connected>, protocol: Protocol) -> Arc<Mailbox> {
-        let held = MemoryGuard::new(port.clone(), connected.clone());
+        let held = MemoryGuard::new(connected.clone());
         let queue = Queue {
             messages: VecDeque::new(),
             len_bytes: 0,
@@ -227,6 +227,9 @@ impl Subscriber for Mailbox {
     }
 
     fn deliver(&self, delivery: &Delivery<'_>) {
+        if self.connected.is_closed() {
+            return;
+        }
         let is_resp3 = self.is_resp3.load(Ordering::Relaxed);
         self.push(delivery.encoded(is_resp3, |delivery| encode(delivery, is_resp3)));
     }

@@ -9,11 +9,13 @@
 //!
 //! Caches evict keys instead of rejecting writes, also to free memory for other keyspaces (see [`CacheBudget`]).
 
+use crate::accounts::Accounts;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_data::{CacheBudget, CacheShare, MemoryMeter, ProcessMemory, Reservations, ShardUsage};
 use quorate_types::Lock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 /// New data does not fit everywhere where data was deleted. If the process has grown by this share meanwhile, it is
@@ -21,6 +23,13 @@ use std::time::{Duration, Instant};
 const GROWTH_SHARE: u64 = 8;
 /// After this time, the measurements of all nodes show what a request has added to a shard.
 const GROWTH_PERIOD: Duration = Duration::from_secs(1);
+
+/// How many deleted values or databases can wait to be freed.
+const GARBAGE_MAX: usize = 4;
+/// The data may always use the limit divided by this, less what an empty node needs. If the process is too large with
+/// so little data, the requests of some clients are the cause. Refusing the writes of all others would free nothing.
+const DATA_MIN_SHARE: u64 = 3;
+const EMPTY_NODE_BYTES: u64 = 48 << 20;
 
 /// Memory in use, in bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,7 +46,7 @@ impl Usage {
     /// Whether there is no memory for more data. `at_limit` is the usage when the limit was reached, until it is below
     /// the limit again.
     fn is_full(self, max: u64, at_limit: &mut Option<Usage>) -> bool {
-        if max == 0 || self.resident <= max {
+        if max == 0 || self.resident <= max || self.data + EMPTY_NODE_BYTES < max / DATA_MIN_SHARE {
             *at_limit = None;
             return false;
         }
@@ -59,6 +68,7 @@ pub struct Memory(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
+    accounts: Arc<Accounts>,
     since: Instant,
     /// In bytes; 0 means no limit.
     max: AtomicU64,
@@ -93,12 +103,14 @@ impl Memory {
     /// A limit in bytes; 0 means no limit.
     #[must_use]
     pub fn new(max: u64) -> Memory {
+        let accounts = Accounts::new(max);
         let max = AtomicU64::new(max);
         let is_full = AtomicBool::new(false);
         let due_ms = AtomicU64::new(0);
         let cache_share = AtomicU32::new(CacheShare::FULL.0);
         let at_limit = Mutex::default();
         Memory(Arc::new(Inner {
+            accounts,
             since: Instant::now(),
             max,
             is_full,
@@ -118,6 +130,12 @@ impl Memory {
         self.0.is_full.load(Ordering::Relaxed)
     }
 
+    /// What the clients of all ports hold.
+    #[must_use]
+    pub fn accounts(&self) -> &Arc<Accounts> {
+        &self.0.accounts
+    }
+
     /// The limit in bytes; 0 means no limit.
     #[must_use]
     pub fn max(&self) -> u64 {
@@ -127,6 +145,7 @@ impl Memory {
     /// It applies with the next [`Memory::poll`], which is due at once.
     pub(crate) fn set_max(&self, max: u64) {
         self.0.max.store(max, Ordering::Relaxed);
+        self.0.accounts.set_memory_limit(max);
         self.0.due_ms.store(0, Ordering::Relaxed);
     }
 
@@ -211,6 +230,18 @@ impl MemoryMeter for Memory {
     fn release(&self, len_bytes: u64, grown_bytes: u64) {
         self.grow(grown_bytes);
         self.0.running.fetch_sub(len_bytes, Ordering::Relaxed);
+    }
+
+    fn dispose(&self, garbage: Box<dyn Send>) {
+        static THREAD: LazyLock<SyncSender<Box<dyn Send>>> = LazyLock::new(|| {
+            let (sender, garbage) = sync_channel(GARBAGE_MAX);
+            let _ = std::thread::Builder::new()
+                .name("free".to_owned())
+                .spawn(|| garbage.into_iter().for_each(drop));
+            sender
+        });
+        // If that thread is behind or has not started, this one frees it.
+        let _ = THREAD.try_send(garbage);
     }
 
     fn cache_share(&self) -> CacheShare {

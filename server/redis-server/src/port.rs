@@ -2,12 +2,10 @@
 
 use crate::clients::Clients;
 use crate::config::Config;
-use crate::connected::Connected;
 use crate::monitors::Monitors;
 use crate::statistics::Statistics;
 use bytes::Bytes;
 use quorate_redis_data::pubsub::ScriptMonitor;
-use quorate_types::SharedSort;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -24,14 +22,7 @@ pub(crate) struct Port {
     pub(crate) changeable: RuntimeSettings,
     pub(crate) statistics: Statistics,
     pub(crate) monitors: Monitors,
-    /// The memory of all clients.
-    pub(crate) held_len_bytes: AtomicUsize,
 }
-
-/// The memory of all clients may be the memory limit divided by this.
-const HELD_SHARE: u64 = 4;
-/// The limit for the memory of all clients, if the process has no memory limit.
-const HELD_LEN_MAX_BYTES: usize = 1 << 30;
 
 /// They start with the values in [`Config`]. Zero means none.
 pub(crate) struct RuntimeSettings {
@@ -80,37 +71,11 @@ impl Port {
             changeable,
             statistics,
             monitors: Monitors::default(),
-            held_len_bytes: AtomicUsize::new(0),
         }
     }
 
     /// The memory limit of all clients together.
     pub(crate) fn held_len_max_bytes(&self) -> usize {
-        match self.config.memory.max() {
-            0 => HELD_LEN_MAX_BYTES,
-            max => usize::try_from(max / HELD_SHARE).unwrap_or(usize::MAX),
-        }
-    }
-
-    /// Closes the clients with the most memory until the others are within the limit.
-    pub(crate) fn close_largest(&self) {
-        // The numbers change concurrently, so each one is read only once.
-        let held = |connected: Arc<Connected>| (connected.held_len_bytes.load(Ordering::Relaxed), connected);
-        let mut all: Vec<(usize, Arc<Connected>)> = self.clients.all().into_iter().map(held).collect();
-        all.shared_sort_by_key(|(held_len_bytes, _)| *held_len_bytes);
-        let max = self.held_len_max_bytes();
-        let mut left = all.iter().map(|(held, _)| held).sum::<usize>();
-        while left > max
-            && let Some((held_len_bytes, largest)) = all.pop()
-        {
-            tracing::warn!(
-                client = %largest.address,
-                held_len_bytes,
-                max_len_bytes = max,
-                "closing a Redis client: it does not read its responses, and clients use more memory than allowed"
-            );
-            left -= held_len_bytes;
-            largest.close();
-        }
+        self.config.memory.accounts().max_bytes()
     }
 }

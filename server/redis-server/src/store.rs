@@ -99,6 +99,11 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Completes when the permissions of any user have changed since this revision.
     fn rules_changed(&self, revision: u64) -> impl Future<Output = ()> + Send;
 
+    /// Whether access control is enabled.
+    fn needs_login(&self) -> bool {
+        false
+    }
+
     /// Whether this login is still valid. It is not if the user was deleted, or has another password now.
     fn accepts(&self, login: &Login) -> bool;
 

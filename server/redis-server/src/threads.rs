@@ -62,6 +62,11 @@ impl Threads {
         Ok(Threads { loops: loops.collect::<io::Result<_>>()?, next: AtomicUsize::new(0) })
     }
 
+    /// The same thread for the same number.
+    pub(crate) fn of(&self, number: u64) -> &Handle {
+        &self.loops[(number % self.loops.len() as u64) as usize].handle
+    }
+
     /// The threads in turns, for the next connection.
     pub fn next(&self) -> &Handle {
         let next = self.next.fetch_add(1, Ordering::Relaxed) % self.loops.len();

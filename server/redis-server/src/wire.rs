@@ -63,6 +63,8 @@ pub(crate) struct Wire<T> {
     pub(crate) watched_len_bytes: usize,
     pub(crate) topics_len_bytes: usize,
     held: MemoryGuard,
+    /// The value of `received_len_bytes` when the input got a new buffer.
+    renewed_at_bytes: u64,
     pub(crate) received_len_bytes: u64,
     pub(crate) sent_len_bytes: u64,
 }
@@ -82,6 +84,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
             topics_len_bytes: 0,
             held,
             received_len_bytes: 0,
+            renewed_at_bytes: 0,
             sent_len_bytes: 0,
         }
     }
@@ -95,7 +98,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
     /// False if it is too much, and the connection is closed.
     fn count(&mut self) -> bool {
         let beside = self.beside_len_bytes + self.watched_len_bytes + self.topics_len_bytes;
-        self.held.set(beside + self.input.buffer().len() + self.output.len())
+        self.held.set(beside + self.input.memory_bytes() + self.output.len())
     }
 
     /// Waits for more input. False if there will be none.
@@ -164,6 +167,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 Poll::Ready(written) => self.written += written,
                 Poll::Pending => {
+                    self.count();
                     // This only registers for the next wakeup; missing input is handled when it is needed.
                     let _ = self.poll_ended(context);
                     return Poll::Pending;
@@ -194,8 +198,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
     /// Frees large buffers while the connection is idle.
     fn give_back(&mut self) {
         let input = self.input.buffer();
-        if input.is_empty() && input.capacity() > KEPT_LEN_MAX_BYTES {
-            *input = Default::default();
+        // The rest of a buffer keeps all of it alive, however little capacity it shows.
+        if input.len() < KEPT_LEN_MAX_BYTES
+            && (input.capacity() > KEPT_LEN_MAX_BYTES
+                || self.received_len_bytes - self.renewed_at_bytes > READ_LEN_MAX_BYTES as u64)
+        {
+            *input = input[..].into();
+            self.renewed_at_bytes = self.received_len_bytes;
         }
         if self.output.capacity() > KEPT_LEN_MAX_BYTES {
             self.output = Vec::new();

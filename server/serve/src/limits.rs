@@ -41,7 +41,7 @@ pub(crate) struct LimitArgs {
     /// Directory of the audit log [default: audit in the data directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) audit_dir: Option<std::path::PathBuf>,
-    /// Size of the audit log for each of its four kinds of events; 0 turns it off [default: 33554432]
+    /// Size of the audit log for each user and kind of event; 0 turns it off [default: 8388608]
     #[arg(long, value_name = "BYTES")]
     pub(crate) audit_bytes: Option<u64>,
 }

@@ -466,7 +466,7 @@ impl Options {
         serving.console = self.no_console != Some(true);
         serving.host_whitelist = self.host_whitelist.as_deref().map(list);
         self.limits.apply(&mut serving);
-        serving.memory = self.redis.memory()?;
+        serving.set_memory(self.redis.memory()?);
         let initial_root = self.auth.initial_root(&serving.auth)?;
         let serving = ServerOptions { barrier: initial_root.as_ref().map(InitialRoot::barrier), ..serving };
         Ok(Settings { endpoints, redis: self.redis, client_tls, serving, initial_root, node })

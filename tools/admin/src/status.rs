@@ -5,7 +5,7 @@ use crate::survey::Survey;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, grouped, print_columns, print_json};
-use quorate_health::status::LookupStatus;
+use quorate_health::status::{LookupStatus, NodeStatus};
 use quorate_health::text::bytes;
 use quorate_health::{Health, KeyspaceHealth, NodeHealth, NodeState, Severity};
 use serde_json::json;
@@ -20,6 +20,7 @@ const DETAILS_MAX: usize = 3;
 #[command(after_help = "Examples:
   quorate status
   quorate status --endpoints 127.0.0.1:2379,127.0.0.1:2380,127.0.0.1:2381
+  quorate status --usage
   quorate status --json | jq -r '.findings[].problem'
 
 The command prints a summary, the findings, and tables of the nodes and keyspaces. One endpoint is enough, and it needs no majority. Each node has 2 s to respond, or --timeout.
@@ -31,6 +32,9 @@ pub struct Args {
     /// Print JSON instead of text: the fields of /v1/health, and the status of each node
     #[arg(long)]
     json: bool,
+    /// Also show what uses the memory and the disk of each node
+    #[arg(long)]
+    usage: bool,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -47,6 +51,7 @@ impl Args {
         }
         if !self.json {
             print(&survey);
+            survey.statuses().filter(|_| self.usage).for_each(print_usage);
         }
         Ok(ExitCode::from(u8::from(survey.health.severity == Some(Severity::Critical))))
     }
@@ -64,6 +69,44 @@ fn print(survey: &Survey) {
     }
     let caches = survey.health.keyspaces.iter().filter_map(|keyspace| cache(survey, &keyspace.name));
     caches.chain(survey.health.keyspaces.iter().filter_map(omission)).for_each(|line| println!("{line}"));
+}
+
+/// The memory and the disk of one node, by keyspace and by user.
+fn print_usage(status: &NodeStatus) {
+    let memory = &status.memory;
+    let row = |name: String, sizes: [Option<u64>; 4]| {
+        let [memory, disk, history, quota] = sizes.map(|size| or_dash(size.map(bytes)));
+        [name, memory, disk, history, quota]
+    };
+    let in_memory = |name: &str, len_bytes| row(name.to_owned(), [len_bytes, None, None, None]);
+    let mut rows =
+        vec![[&format!("ON {}", status.name), "MEMORY", "DISK", "HISTORY", "QUOTA"].map(str::to_owned)];
+    for keyspace in &status.keyspaces {
+        let history = keyspace.history.as_ref().map(|history| history.len_bytes);
+        let data = history.is_none().then_some(keyspace.live_len_bytes);
+        let quota = keyspace.declaration.quota_bytes.or(keyspace.declaration.maxmemory).map(|size| size.0);
+        rows.push(row(
+            format!("keyspace {}", keyspace.name),
+            [data, Some(keyspace.tables_len_bytes), history, quota],
+        ));
+    }
+    for user in &memory.users {
+        let owner = user.name.as_ref().map_or("without a login".to_owned(), |name| format!("of user {name}"));
+        rows.push(in_memory(
+            &format!("{} {owner}", counted(user.connections as usize, "connection", "connections")),
+            Some(user.memory_bytes),
+        ));
+    }
+    let known = memory.data_bytes + memory.storage_bytes + memory.request_bytes + memory.client_bytes;
+    rows.push(in_memory("long requests and responses", Some(memory.request_bytes)));
+    rows.push(in_memory("log, write buffers and cache", Some(memory.storage_bytes)));
+    rows.push(in_memory(
+        "program, free pages and other",
+        memory.resident_bytes.map(|all| all.saturating_sub(known)),
+    ));
+    rows.push(row("all".to_owned(), [memory.resident_bytes, None, None, memory.max_bytes]));
+    println!();
+    print_columns(&rows);
 }
 
 /// Which shards the size of a keyspace omits.

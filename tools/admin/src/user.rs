@@ -125,7 +125,7 @@ impl Args {
                     return Ok(());
                 }
                 Command::Delete { name } => {
-                    client.user_delete(pb::AuthUserDeleteRequest { name: name.clone() }).await?;
+                    delete(&client, &name).await?;
                     return role::deleted("user", &name, self.json);
                 }
                 Command::Add(add) => add.run(&client).await?,
@@ -161,6 +161,39 @@ impl Args {
             print(&user, self.json)
         })
     }
+}
+
+/// Deletes a user, and the role that `--owner` has created for it.
+async fn delete(client: &Client, name: &str) -> Result<(), Failure> {
+    let has_own_role = is_only_owner(client, name).await?;
+    client.user_delete(pb::AuthUserDeleteRequest { name: name.into() }).await?;
+    if has_own_role {
+        client.role_delete(pb::AuthRoleDeleteRequest { role: name.into() }).await?;
+    }
+    Ok(())
+}
+
+/// Whether the role with the name of this user only owns keyspaces, and no other user has it.
+async fn is_only_owner(client: &Client, name: &str) -> Result<bool, Failure> {
+    let has_role = async |user: &str| {
+        client
+            .user_get(pb::AuthUserGetRequest { name: user.into() })
+            .await
+            .map(|user| user.roles.iter().any(|role| role == name))
+    };
+    if name == "root" || !has_role(name).await? {
+        return Ok(false);
+    }
+    let role = client.role_get(pb::AuthRoleGetRequest { role: name.into() }).await?;
+    if !role.perm.is_empty() || !role.keyspace_perm.iter().all(|permission| permission.owner) {
+        return Ok(false);
+    }
+    for other in client.user_list(pb::AuthUserListRequest {}).await?.users {
+        if other != name && has_role(&other).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 impl Add {

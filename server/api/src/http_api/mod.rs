@@ -62,13 +62,18 @@ async fn respond_at_gate(server: &Arc<Server>, request: Request<RequestBody>) ->
     quorate_driver::help_if_overdue(std::time::Instant::now());
     let arrival = Arrival::new(server.clone());
     let (parts, body) = request.into_parts();
+    let Some(charge) = server.charge_request(&parts.headers) else {
+        return whole(json_error(ErrorCode::Overloaded, "too many requests"), parts.method == Method::HEAD);
+    };
     if parts.uri.path() == console::STREAM
         && parts.method == Method::GET
         && let Ok(caller) = arrival.pass(&parts, Right::Observer).await
     {
-        return console::stream(caller);
+        return console::stream(caller, charge);
     }
-    respond_within_budget(server, arrival, Request::from_parts(parts, body)).await
+    // The budgets must know the user. Its route checks the right.
+    let is_user = !is_health_check(parts.uri.path()) && arrival.pass(&parts, Right::User).await.is_ok();
+    respond_within_budget(server, arrival, is_user, Request::from_parts(parts, body)).await
 }
 
 /// Responds with a page when there is memory for the request and the page. The page keeps its memory until the client
@@ -76,17 +81,22 @@ async fn respond_at_gate(server: &Arc<Server>, request: Request<RequestBody>) ->
 async fn respond_within_budget(
     server: &Arc<Server>,
     arrival: Arrival,
+    is_user: bool,
     mut request: Request<RequestBody>,
 ) -> Response<Body> {
     let is_head = request.method() == Method::HEAD;
-    let client = server.client.id;
+    let client = server.client_id();
     let mut permit = if is_health_check(request.uri().path()) {
         // A busy node must not look like a broken one.
         server.responses.charge(client, 1)
     } else {
         let permit = async {
             // In the same order as for a call; otherwise, they could wait for each other.
-            Reservation::make(&mut request, server.inbox(), server.options.receive_limit_len_bytes()).await;
+            // No route reads the body of a stranger.
+            if is_user {
+                Reservation::make(&mut request, server.inbox(), server.options.receive_limit_len_bytes())
+                    .await;
+            }
             server.responses.take(client, PAGE_LEN_BYTES).await
         };
         let Ok(permit) = tokio::time::timeout(CAPACITY_TIMEOUT, permit).await else {
@@ -107,7 +117,9 @@ async fn respond_within_budget(
     {
         page = refusal.map(Into::into);
     }
-    if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&page.status()) {
+    if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&page.status())
+        && page.extensions().get::<quorate_front_end::audit::Recorded>().is_none()
+    {
         let targets = vec![audit_name(uri.path().as_bytes())];
         let outcome = page.status().to_string();
         server.handle.audit().record(AuditKind::Refusal, || AuditEvent {

@@ -111,7 +111,11 @@ pub(super) fn session(
 
 /// The response for the text of an error reply.
 pub(super) fn failed(text: &[u8]) -> Response {
-    json_error(code_of(text), &String::from_utf8_lossy(text.strip_prefix(b"ERR ").unwrap_or(text)))
+    let mut response =
+        json_error(code_of(text), &String::from_utf8_lossy(text.strip_prefix(b"ERR ").unwrap_or(text)));
+    // The session records its refusals, with their keys.
+    response.extensions_mut().insert(quorate_front_end::audit::Recorded);
+    response
 }
 
 /// The code for the text of an error reply.

@@ -39,7 +39,7 @@ pub(super) fn write(
     let mut length = Length::default();
     write_all(kind, frames, open, close, &mut length).map_err(unencodable)?;
     let budget = if length.0 > UNKNOWN_LEN_BYTES { &server.reads } else { &server.responses };
-    let permit = budget.charge(server.client.id, length.0 as u64);
+    let permit = budget.charge(server.client_id(), length.0 as u64);
     let mut text = Vec::with_capacity(length.0);
     write_all(kind, frames, open, close, &mut text).map_err(unencodable)?;
     Ok(permit.hold(text.into(), &server.connection))

@@ -49,13 +49,13 @@ pub(super) fn open(
     else {
         return refuse(&Status::invalid_argument("the header Sec-WebSocket-Key is missing"));
     };
-    let Ok(permit) = server.waiting.clone().try_acquire_owned() else {
+    let Some(charge) = server.connection.holder.try_charge(QUEUE_LEN * MESSAGE_LEN_MAX_BYTES) else {
         return refuse(&error::overloaded());
     };
     let headers = headers.clone();
     let upgrading = hyper::upgrade::on(&mut request);
-    tokio::spawn(async move {
-        let _permit = permit;
+    tokio::spawn(server.clone().fairly(async move {
+        let _charge = charge;
         match upgrading.await {
             Ok(upgraded) => {
                 let limit = Some(MESSAGE_LEN_MAX_BYTES);
@@ -66,7 +66,7 @@ pub(super) fn open(
             }
             Err(error) => tracing::debug!(%error, "a WebSocket upgrade failed"),
         }
-    });
+    }));
     let mut response = Response::new(Body::Whole(None));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();

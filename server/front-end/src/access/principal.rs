@@ -124,6 +124,7 @@ impl Principal {
         let user = if let Proof::WrongPassword(user) = &self.proof { user.as_deref() } else { self.name() };
         AuditEvent {
             user: user.map(str::to_owned),
+            is_unproven: self.name().is_none(),
             from: self.address.to_canonical().to_string(),
             action: audit_name(action.as_bytes()),
             ..AuditEvent::default()

@@ -20,6 +20,7 @@ mod state;
 use crate::client::ClientId;
 use crate::connections::Connection;
 pub use inbox::{Inbox, Requests, SHORT_LEN_BYTES};
+use quorate_redis_server::Charge;
 use quorate_types::{Bytes, Lock};
 use state::BudgetState;
 use std::sync::{Arc, Mutex};
@@ -28,6 +29,8 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// The memory of a response besides its own bytes.
 const RESPONSE_OVERHEAD_LEN_BYTES: u64 = 1 << 10;
+/// The memory of a call whose response is not read.
+const UNREAD_LEN_BYTES: usize = 4 << 10;
 /// The assumed size of a small read, until its length is known.
 pub const UNKNOWN_LEN_BYTES: usize = 1 << 20;
 /// Shorter messages of streams do not wait, so that clients that do not read cannot delay the leases of others.
@@ -60,6 +63,7 @@ pub struct Permit {
 struct ChargedMessage {
     bytes: Bytes,
     _permit: Permit,
+    _charge: Option<Charge>,
 }
 
 /// The budget for the responses of one connection.
@@ -165,13 +169,15 @@ impl Permit {
             state.give_back(client, before);
             self.unread = Some(state.sent(client.origin, len_bytes, connection));
         });
-        Bytes::from_owner(ChargedMessage { bytes: response, _permit: self })
+        // The budget bounds long responses, and the account their number.
+        let charge = connection.holder.charge(UNREAD_LEN_BYTES + response.len().min(PROMPT_LEN_BYTES));
+        Bytes::from_owner(ChargedMessage { bytes: response, _permit: self, _charge: Some(charge) })
     }
 
     /// Attaches the permit to a received request.
     pub fn keep(mut self, request: Bytes) -> Bytes {
         self.received();
-        Bytes::from_owner(ChargedMessage { bytes: request, _permit: self })
+        Bytes::from_owner(ChargedMessage { bytes: request, _permit: self, _charge: None })
     }
 
     pub fn len_bytes(&self) -> u64 {

@@ -87,15 +87,22 @@ impl Unread {
 }
 
 impl Clients {
+    /// What this origin may hold. It leaves a part of what the others have left, so a few together cannot take all.
+    fn share(&self, limits: Limits) -> u64 {
+        let left = self.held_len_bytes.saturating_add_signed(limits.free_len_bytes);
+        left - left / SHARES
+    }
+
     /// Whether this client can take `len_bytes` without waiting.
     fn allows(&self, client: u64, limits: Limits, len_bytes: u64) -> bool {
         let held_len_bytes = self.clients.get(&client).map_or(0, |holding| holding.held_len_bytes);
-        !would_exceed(limits.origin_len_bytes, self.held_len_bytes, len_bytes)
+        !would_exceed(self.share(limits), self.held_len_bytes, len_bytes)
             && !would_exceed(limits.client_len_bytes, held_len_bytes, len_bytes)
     }
 
     /// Admits the next waiting request, if the limits allow it.
     fn next(&mut self, limits: Limits) -> Turn {
+        let share_len_bytes = self.share(limits);
         let mut passed_over = Vec::new();
         let turn = loop {
             let Some(client) = self.turns.pop_front() else {
@@ -114,7 +121,7 @@ impl Clients {
                 continue;
             }
             // Wait until enough is free for this one. Otherwise, a large request might wait forever.
-            let is_share_used = would_exceed(limits.origin_len_bytes, self.held_len_bytes, wanted);
+            let is_share_used = would_exceed(share_len_bytes, self.held_len_bytes, wanted);
             if is_share_used || wanted.cast_signed() > limits.free_len_bytes {
                 self.turns.push_front(client);
                 break if is_share_used { Turn::ShareUsed } else { Turn::TooLittleFree };

@@ -134,6 +134,9 @@ async fn connections_of_one_address_leave_memory_to_others() {
     // Now all of it is in use.
     let mut next = take(&budget, ClientId::at(2, 2), share);
     held.pop();
+    assert!(granted(&mut next).is_none(), "two addresses leave a part to a third");
+    assert!(granted(&mut take(&budget, ClientId::at(3, 3), share)).is_some());
+    held.pop();
     assert!(granted(&mut next).is_none(), "the connections with the others' address have waited longer");
     held.pop();
     assert!(granted(&mut next).is_some(), "but it is not their turn again");

@@ -124,5 +124,6 @@ pub(super) async fn authenticate(call: Rpc, request: pb::AuthenticateRequest) ->
     };
     let is_tenant = auth.user(&request.name).is_some_and(quorate_kv::User::is_tenant);
     let revision = if is_tenant { Revision(0) } else { view.revision() };
+    call.server.assign(&request.name)?;
     Reply::new(&pb::AuthenticateResponse { header: Some(call.header(revision)), token })
 }

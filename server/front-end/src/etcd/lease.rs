@@ -130,13 +130,13 @@ pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply
 
 pub(super) async fn keep_alive(call: Rpc, requests: Messages<Incoming>) -> Result<Streamed, Status> {
     let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
-    tokio::spawn(async move {
+    tokio::spawn(call.server.clone().fairly(async move {
         let task = KeepAlive { call, requests };
         if let Err(status) = task.run(&responses).await {
             // The client may have disconnected.
             let _ = responses.send(Err(status)).await;
         }
-    });
+    }));
     Ok(streamed)
 }
 

@@ -9,6 +9,7 @@ use crate::budget::{Permit, UNKNOWN_LEN_BYTES};
 use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
+use crate::server::REQUEST_BYTES;
 use quorate_driver::WatchStream;
 use quorate_kv::watch::{WatchMessage, WatchRequest, WatchSpec};
 use quorate_kv::{EventKind, KeyRange, KeyValue, Need, RangeRequest};
@@ -24,17 +25,17 @@ pub(super) async fn observe(call: Rpc, mut messages: Messages<Incoming>) -> Resu
     // As in etcd, a refusal ends the stream, and not the call that opens it.
     let refusal = permitted.clone().err();
     let ended = async move { if let Some(refusal) = refusal { refusal } else { revoked.await } };
-    let permit = call.server.waiting.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
+    let charge = call.server.connection.holder.try_charge(REQUEST_BYTES).ok_or_else(error::overloaded)?;
     let (responses, streamed) = Streamed::channel(call.server.outbox(), ended);
-    tokio::spawn(async move {
-        let _permit = permit;
+    tokio::spawn(call.server.clone().fairly(async move {
+        let _charge = charge;
         let observer = Observer { call, name: request.name, responses };
         let result = if permitted.is_ok() { observer.run(view).await } else { permitted };
         if let Err(status) = result {
             // The client may have disconnected.
             let _ = observer.responses.send(Err(status)).await;
         }
-    });
+    }));
     Ok(streamed)
 }
 

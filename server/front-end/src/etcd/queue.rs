@@ -17,6 +17,7 @@ use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Code, Reply, Status};
 use crate::large_requests::{RangeReading, SMALL};
+use crate::server::REQUEST_BYTES;
 use quorate_driver::{RequestOptions, WatchStream};
 use quorate_kv::watch::{WatchMessage, WatchRequest, WatchSpec};
 use quorate_kv::{
@@ -201,10 +202,10 @@ pub(super) fn uncoded(status: Status) -> Status {
 pub(super) async fn enter(call: Rpc, contender: Candidate, respond: Respond) -> Result<Reply, Status> {
     kv::allow_conditions(&call)?;
     call.refuse_number()?;
-    let permit = call.server.waiting.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
+    let charge = call.server.connection.holder.try_charge(REQUEST_BYTES).ok_or_else(error::overloaded)?;
     let (client, receiver) = oneshot::channel();
     tokio::spawn(async move {
-        let _permit = permit;
+        let _charge = charge;
         stand(call, contender, respond, client).await;
     });
     receiver.await.unwrap_or_else(|_| Err(error::stopped()))

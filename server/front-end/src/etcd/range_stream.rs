@@ -28,15 +28,16 @@ pub(super) async fn range_stream(call: Rpc, mut messages: Messages<Incoming>) ->
     }
     let view = call.view(serializable).await?;
     call.permit(&view, &[Need::Anybody, Need::Read(&request.range)])?;
+    let server = call.server.clone();
     let (responses, streamed) =
         Streamed::channel(call.server.outbox(), call.revoked(Some(request.range.clone())));
     let paging = Paging::new(call, view, request);
-    tokio::spawn(async move {
+    tokio::spawn(server.fairly(async move {
         if let Err(status) = paging.run(&responses).await {
             // The client may have disconnected.
             let _ = responses.send(Err(status)).await;
         }
-    });
+    }));
     Ok(streamed)
 }
 

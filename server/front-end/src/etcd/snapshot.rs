@@ -31,11 +31,17 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Streams this member's current state, which may lag behind the leader's.
 pub(super) async fn snapshot(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
     let _: pb::SnapshotRequest = decode(messages.only().await?)?;
+    // A tenant leaves the other permit to the operator.
+    let download = call
+        .is_tenant
+        .then(|| call.server.connection.holder.begin_download().ok_or_else(error::overloaded))
+        .transpose()?;
     let permit = call.server.snapshots.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
     call.audit_start();
     let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
     tokio::spawn(async move {
         let stopping = call.server.stopping();
+        let _download = download;
         if let Err(status) = send(&call, &responses, stopping, permit).await {
             // The client may have disconnected.
             let _ = responses.send(Err(status)).await;

@@ -21,6 +21,7 @@ use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, WatchResponse};
 use quorate_proto::mvccpb;
+use quorate_redis_server::Charge;
 use quorate_types::{Bytes, Revision};
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
@@ -30,6 +31,8 @@ use std::time::Instant;
 
 /// Messages are combined up to this length.
 const JOINED_LEN_BYTES: usize = 64 << 10;
+/// The memory of a watcher without its keys.
+const WATCHER_BYTES: usize = 768;
 /// The id in messages that concern no watcher, or all watchers of a stream.
 const NO_WATCHER: i64 = -1;
 
@@ -39,13 +42,13 @@ pub(super) async fn watch(call: Rpc, requests: Messages<Incoming>) -> Result<Str
     let stream = call.served.keyspace.watch();
     let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
     let watching = Watching::new(&call.server);
-    tokio::spawn(async move {
+    tokio::spawn(call.server.clone().fairly(async move {
         let task = Task { call, requests, stream, watching, ranges: Ranges::default() };
         if let Err(status) = task.run(&responses).await {
             // The client may have disconnected.
             let _ = responses.send(Err(status)).await;
         }
-    });
+    }));
     Ok(streamed)
 }
 
@@ -61,16 +64,18 @@ struct Task {
 #[derive(Default)]
 struct Ranges {
     /// Those of the watchers that the hub has not created or refused yet, in order. `None` if it will refuse one.
-    requested: VecDeque<Option<KeyRange>>,
-    by_watcher: BTreeMap<i64, KeyRange>,
+    requested: VecDeque<Option<(KeyRange, Charge)>>,
+    by_watcher: BTreeMap<i64, (KeyRange, Charge)>,
     /// The revision of users and roles that permits all of them.
     permitted_at: Option<u64>,
 }
 
 impl Ranges {
-    fn on_request(&mut self, request: &WatchRequest) {
+    fn on_request(&mut self, request: &WatchRequest, charge: Option<Charge>) {
         match request {
-            WatchRequest::Create(spec) => self.requested.push_back(Some(watched(spec))),
+            WatchRequest::Create(spec) => {
+                self.requested.push_back(Some((watched(spec), charge.expect("a watcher has memory"))));
+            }
             WatchRequest::Refuse(_) => self.requested.push_back(None),
             _ => {}
         }
@@ -116,17 +121,26 @@ impl Task {
     }
 
     async fn request(&mut self, request: pb::WatchRequest) -> Result<(), Status> {
+        let charge = match &request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => self
+                .call
+                .server
+                .connection
+                .holder
+                .try_charge(WATCHER_BYTES + 2 * (create.key.len() + create.range_end.len())),
+            _ => None,
+        };
         let request = match request.request_union {
             // Rejections also go through the hub, so that responses are in the order of the requests.
-            Some(RequestUnion::CreateRequest(_)) if !self.watching.reserve() => {
+            Some(RequestUnion::CreateRequest(_)) if charge.is_none() || !self.watching.reserve() => {
                 WatchRequest::Refuse(WatchRefusal::ClientFull)
             }
-            Some(RequestUnion::CreateRequest(create)) => self.create(spec(create)).await?,
+            Some(RequestUnion::CreateRequest(create)) => self.create(spec(&create)).await?,
             Some(RequestUnion::CancelRequest(cancel)) => WatchRequest::Cancel { id: cancel.watch_id },
             Some(RequestUnion::ProgressRequest(_)) => WatchRequest::Progress,
             None => return Ok(()),
         };
-        self.ranges.on_request(&request);
+        self.ranges.on_request(&request, charge);
         self.stream.sender.request(request).await;
         Ok(())
     }
@@ -192,7 +206,7 @@ impl Task {
             return Ok(());
         }
         let ranges = self.ranges.requested.iter().flatten().chain(self.ranges.by_watcher.values());
-        let needs: Vec<Need<'_>> = ranges.map(Need::Read).collect();
+        let needs: Vec<Need<'_>> = ranges.map(|(range, _)| Need::Read(range)).collect();
         let scope = crate::access::scope(&self.call.server.handle, self.call.served.keyspace.name());
         if !needs.is_empty() && self.call.principal.lasting().permit(auth, &users, scope, &needs).is_err() {
             return Err(error::revoked());
@@ -299,13 +313,17 @@ impl Drop for Watching {
 }
 
 /// Unknown filters are ignored, as in etcd.
-fn spec(create: pb::WatchCreateRequest) -> WatchSpec {
+fn spec(create: &pb::WatchCreateRequest) -> WatchSpec {
     let filters = |filter: FilterType| create.filters.contains(&(filter as i32));
     WatchSpec {
         id: (create.watch_id != 0).then_some(create.watch_id),
         no_put: filters(FilterType::Noput),
         no_delete: filters(FilterType::Nodelete),
-        range: KeyRange { key: create.key, end: create.range_end },
+        // A slice would keep the buffer of the connection alive.
+        range: KeyRange {
+            key: Bytes::copy_from_slice(&create.key),
+            end: Bytes::copy_from_slice(&create.range_end),
+        },
         start_revision: create.start_revision,
         prev_kv: create.prev_kv,
         progress_notify: create.progress_notify,
@@ -456,7 +474,7 @@ mod tests {
     fn a_create_request_becomes_a_watch_spec() {
         let create =
             WatchCreateRequest { filters: vec![1, 7], start_revision: -1, ..WatchCreateRequest::default() };
-        let spec = spec(create);
+        let spec = spec(&create);
         assert!(spec.no_delete && !spec.no_put && spec.id.is_none() && spec.start_revision == -1);
     }
 }

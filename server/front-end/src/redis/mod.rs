@@ -380,6 +380,10 @@ impl Store for RedisStore {
         }
     }
 
+    fn needs_login(&self) -> bool {
+        self.inner.rules.users().borrow().is_enabled()
+    }
+
     fn accepts(&self, login: &Login) -> bool {
         rights::accepts(self.inner.rules.local_view().auth(), login)
     }

@@ -29,7 +29,7 @@ pub(super) async fn announce_leaders(store: Arc<Inner>) {
                 let payload =
                     format!("{MASTER_NAME} {} {} {} {}", old.host, old.port, new.host, new.port).into();
                 let message = Message { keyspace, kind: Kind::Channel, channel: SENTINEL_CHANNEL, payload };
-                store.handle.pubsub().broker(|broker| broker.deliver(&message));
+                store.handle.pubsub().broker(|broker| broker.publish(&message));
             }
         }
         tokio::time::sleep(INTERVAL).await;

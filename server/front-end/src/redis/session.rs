@@ -389,16 +389,10 @@ impl RedisSession {
     /// Checks whether the user may run the command, and whether there is space for it.
     fn check(&self, command: &Command) -> Result<(), CommandFailure> {
         self.access.permit(&self.databases, command)?;
-        if !command.spec().may_take_memory() {
-            return Ok(());
-        } else if self.store.handle.disk_is_low() {
+        if command.spec().may_take_memory() && self.store.handle.disk_is_low() {
             return Err(CommandFailure::DiskAlmostFull);
         }
-        let index = self.databases.index(command.database());
-        if self.databases.declared.get(index).is_none_or(|declared| declared.quota_bytes.is_none()) {
-            return Ok(());
-        }
-        self.databases.keyspaces[index].admit_growth(command.len_bytes()).map_err(CommandFailure::OverQuota)
+        Ok(())
     }
 
     /// Like [`RedisSession::check`], but records a refusal. The command must also need only one keyspace.
@@ -411,7 +405,6 @@ impl RedisSession {
         let reply = failure.reply();
         match failure {
             CommandFailure::DiskAlmostFull => keyspace.count_refusals(RefusalCause::Disk, 1),
-            CommandFailure::OverQuota(_) => keyspace.count_refusals(RefusalCause::Quota, 1),
             CommandFailure::Failed(_) => {}
             _ => self.audit_refusal(command, &reply),
         }
@@ -508,14 +501,6 @@ impl RedisSession {
         if keyspace_indexes.any(|other| other != keyspace_index) {
             let text = "ERR a transaction cannot use databases of different keyspaces";
             return Ok(Response::Replies(vec![Reply::error(text)]));
-        }
-        let growth =
-            commands.iter().filter(|command| command.spec().may_take_memory()).map(Command::len_bytes).sum();
-        if let Some(keyspace) = self.databases.keyspaces.get(keyspace_index).filter(|_| growth > 0) {
-            let admitted = keyspace
-                .admit_growth(growth)
-                .inspect_err(|_| keyspace.count_refusals(RefusalCause::Quota, 1));
-            admitted.map_err(CommandFailure::OverQuota)?;
         }
         self.execute_in(keyspace_index, Request::Transaction { watched, commands, is_strict }).await
     }

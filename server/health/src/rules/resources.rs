@@ -153,10 +153,11 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let newest = keyspace.reports.iter().filter_map(|(_, report)| Some((report, report.history.as_ref()?)));
     let (report, history) = newest.max_by_key(|(_, history)| (history.revision, history.has_space_alarm))?;
     let name = keyspace.name;
-    let used = report.live_len_bytes;
+    let used = report.live_len_bytes + history.len_bytes;
     let near = history.quota_bytes.filter(|quota| reaches(used, QUOTA_PERCENT, *quota));
     let finding = if history.has_space_alarm {
-        let problem = format!("The keyspace {name} has the alarm NOSPACE, with {} of data.", bytes(used));
+        let problem =
+            format!("The keyspace {name} has the alarm NOSPACE, with {} of data and history.", bytes(used));
         let finding = Finding::new(Kind::QuotaUsed, Severity::Critical, problem)
             .impact("Writes that add data are refused. Reads and deletes succeed.");
         match name == DEFAULT_KEYSPACE {
@@ -170,12 +171,17 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
         Finding::new(Kind::QuotaAlmostUsed, Severity::Warning, problem)
             .impact("At the quota, writes that add data will be refused.")
     };
-    Some(
-        finding.fix(
-            format!("quorate keyspace alter {name} --quota-bytes SIZE"),
-            "raises the quota. Or delete keys",
+    let finding = match history.len_bytes > report.live_len_bytes {
+        true => finding.fix(
+            format!("etcdctl compact {}", history.revision),
+            format!("as an owner of {name}: discards its {} of history", bytes(history.len_bytes)),
         ),
-    )
+        false => finding,
+    };
+    Some(finding.fix(
+        format!("quorate keyspace alter {name} --quota-bytes SIZE"),
+        "raises the quota. Or delete keys, and compact",
+    ))
 }
 
 fn connections(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Option<Finding> {

@@ -102,6 +102,7 @@ impl World {
                 limit_bytes: Some(8 * GB),
                 max_bytes: Some(6 * GB),
                 is_full: false,
+                ..MemoryStatus::default()
             },
             connections: ConnectionStatus { open: 5, max: 1000, open_files_max: Some(65_536) },
             ..Default::default()

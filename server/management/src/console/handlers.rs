@@ -16,6 +16,7 @@ use quorate_front_end::overviews::EncodedOverview;
 use quorate_front_end::page::Page;
 use quorate_front_end::server::Server;
 use quorate_http::{JSON, response, text_response};
+use quorate_redis_server::Charge;
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -95,8 +96,8 @@ pub(crate) async fn overview(caller: Caller, _: Parts) -> Page {
 
 /// An endless response with the overview once per second, as server-sent events. It ends when the user may no longer
 /// see it.
-pub fn stream(caller: Caller) -> Response<Body> {
-    let events = stream::unfold((caller, false), async |(caller, has_begun)| {
+pub fn stream(caller: Caller, charge: Charge) -> Response<Body> {
+    let events = stream::unfold((caller, charge, false), async |(caller, mut charge, has_begun)| {
         if has_begun {
             let mut stopping = caller.server.stopping();
             tokio::select! {
@@ -107,7 +108,9 @@ pub fn stream(caller: Caller) -> Response<Body> {
         }
         let overview = newest(&caller.server, caller.is_root()).await;
         let event = Bytes::from([b"data: ", &overview[..], b"\n\n"].concat());
-        Some((Ok::<_, Infallible>(Frame::data(event)), (caller, true)))
+        // HTTP/2 keeps an event until the client reads it.
+        charge.set(charge.len_bytes().max(2 * event.len()));
+        Some((Ok::<_, Infallible>(Frame::data(event)), (caller, charge, true)))
     });
     let mut response = Response::new(Body::Generated(Box::pin(StreamBody::new(events))));
     let headers = response.headers_mut();

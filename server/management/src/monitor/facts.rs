@@ -10,13 +10,13 @@ use quorate_front_end::sagas::{SagaCounters, Sagas};
 use quorate_front_end::server::Server;
 use quorate_health::status::{
     BackupStatus, CertificateStatus, ConnectionStatus, DiskStatus, KeyspaceBackup, KeyspaceStatus,
-    MemberStatus, MemoryStatus, PauseStatus, RepairWithheld, Restorable, SagaStatus,
+    MemberStatus, MemoryStatus, PauseStatus, RepairWithheld, Restorable, SagaStatus, UserUsage,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
 use quorate_membership::{ClusterMetadata, Task, Withheld};
 use quorate_node::RefusalCause;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
-use quorate_redis_server::Store;
+use quorate_redis_server::{AccountUsage, Store};
 use quorate_types::SharedSort;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -183,11 +183,23 @@ fn memory(server: &Server) -> MemoryStatus {
     let limit = &server.options.memory;
     // Otherwise, only requests measure it.
     limit.poll(std::time::Instant::now(), || server.redis.usage());
+    let mut accounts = limit.accounts().usage();
+    accounts.shared_sort_by_key(|account| std::cmp::Reverse(account.held_bytes));
+    let user = |account: &AccountUsage| UserUsage {
+        name: account.user.clone(),
+        connections: account.connections as u64,
+        memory_bytes: account.held_bytes as u64,
+    };
     MemoryStatus {
         resident_bytes: Process::current().memory().ok().map(|memory| memory.resident_bytes),
         limit_bytes: machine_memory_bytes().into_iter().chain(cgroup_memory_limit_bytes()).min(),
         max_bytes: Some(limit.max()).filter(|max| *max > 0),
         is_full: limit.is_full(),
+        data_bytes: server.redis.usage().iter().map(|shard| shard.len_bytes).sum(),
+        storage_bytes: server.handle.storage_memory_bytes(),
+        request_bytes: server.held_len_bytes().iter().map(|(_, len_bytes)| len_bytes).sum(),
+        client_bytes: accounts.iter().map(|account| account.held_bytes as u64).sum(),
+        users: accounts.iter().take(10).map(user).collect(),
     }
 }
 

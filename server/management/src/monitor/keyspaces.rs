@@ -52,6 +52,7 @@ fn history(handle: &Handle, keyspace: &Keyspace) -> HistoryStatus {
     HistoryStatus {
         revision: view.revision().0,
         compacted_revision: view.compacted().0,
+        len_bytes: view.used_len_bytes().saturating_sub(view.live_len_bytes()),
         is_compacted_automatically: handle.auto_compaction() != AutoCompaction::Off,
         quota_bytes: Some(keyspace.quota().len_bytes).filter(|len_bytes| *len_bytes > 0),
         has_space_alarm: view.has_alarm(AlarmKind::NoSpace),

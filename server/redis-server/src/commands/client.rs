@@ -6,12 +6,13 @@ use crate::state::{ConnectionState, TrackingMode};
 use bytes::Bytes;
 use quorate_redis_data::pubsub::Pause;
 use quorate_resp::{Protocol, Reply, parse_integer};
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The maximum length of the name and of the version of a library.
-const LIBRARY_LEN_MAX_BYTES: usize = 1024;
+/// The maximum length of the name of a connection, and of the name and the version of its library.
+const NAME_LEN_MAX_BYTES: usize = 1024;
 
 pub(crate) fn id(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
     Reply::Integer(i64::try_from(state.connected().id).unwrap_or(i64::MAX))
@@ -31,6 +32,9 @@ pub(crate) fn name(state: &ConnectionState, name: &Bytes) -> Result<(), Reply> {
     if !name.iter().all(u8::is_ascii_graphic) {
         return Err(Reply::error("ERR Client names cannot contain spaces, newlines or special characters."));
     }
+    if name.len() > NAME_LEN_MAX_BYTES {
+        return Err(Reply::error(format!("ERR Client names can have up to {NAME_LEN_MAX_BYTES} bytes")));
+    }
     state.connected().seen().name = Bytes::copy_from_slice(name);
     Ok(())
 }
@@ -45,8 +49,8 @@ pub(crate) fn setinfo(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply
     if !value.iter().all(u8::is_ascii_graphic) {
         return Reply::error(format!("ERR {option} cannot contain spaces, newlines or special characters."));
     }
-    if value.len() > LIBRARY_LEN_MAX_BYTES {
-        return Reply::error(format!("ERR {option} can have up to {LIBRARY_LEN_MAX_BYTES} bytes"));
+    if value.len() > NAME_LEN_MAX_BYTES {
+        return Reply::error(format!("ERR {option} can have up to {NAME_LEN_MAX_BYTES} bytes"));
     }
     state.connected().seen().library[at] = Bytes::copy_from_slice(value);
     Reply::OK
@@ -66,7 +70,7 @@ pub(crate) fn list(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
         },
         [option, ids @ ..] if is(option, "ID") && !ids.is_empty() => {
             let ids = ids.iter().map(|id| parse_integer(id).and_then(|id| u64::try_from(id).ok()));
-            let Some(ids) = ids.collect::<Option<Vec<_>>>() else {
+            let Some(ids) = ids.collect::<Option<BTreeSet<_>>>() else {
                 return Reply::error("ERR Invalid client ID");
             };
             ids.into_iter().filter_map(|id| state.port.clients.get(id)).collect()

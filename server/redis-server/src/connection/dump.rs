@@ -29,6 +29,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if self.state.is_replica {
             return Some(Reply::error(NO_REPLICAS));
         }
+        let download = self.state.connected().holder.begin_download();
+        if download.is_none() && self.state.is_tenant {
+            return Some(Reply::error(
+                "TRYAGAIN this user is already reading another dump file: try again later",
+            ));
+        }
         let mut dump = match self.store.dump(self.state.database, self.state.port.config.redirects).await {
             Ok(dump) => dump,
             Err(refusal) => return Some(refusal),

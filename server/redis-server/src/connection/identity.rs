@@ -1,12 +1,14 @@
 //! Authentication and protocol version: `AUTH`, `HELLO`, `KEYSPACE`, `RESET`.
 
 use super::{Connection, buffer_limits, limits};
+use crate::accounts::Owner;
 use crate::commands::server::COMPATIBILITY_VERSION;
 use crate::commands::{client, is, syntax_error};
 use crate::store::{AuthFailure, Session, Store};
 use bytes::Bytes;
 use quorate_resp::{Protocol, Reply, parse_integer};
 use quorate_types::RequestFailure;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -62,13 +64,26 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Err(AuthFailure::CommandFailure(failure)) => return Err(failure.reply()),
         }
         self.begin_session();
-        Ok(())
+        if self.state.is_closing {
+            Err(Reply::error("ERR max number of clients reached: this user has its share of maxclients"))
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn begin_session(&mut self) {
         self.wire.input.set_limits(limits(&self.state, &self.session));
         self.wire.buffer_limits = buffer_limits(&self.session);
         self.note_user();
+        let owner = if self.store.needs_login() {
+            self.session.user().map_or(Owner::Stranger, Owner::User)
+        } else {
+            Owner::Anybody
+        };
+        let clients_max = self.state.port.changeable.clients_max.load(Ordering::Relaxed);
+        self.state.is_closing |= !self.state.connected().holder.assign(owner, clients_max);
+        // The next commands are measured for this user, from the next poll on.
+        self.busy_time = super::TURN;
         // They were checked for the previous user.
         self.subscriptions.iter_mut().for_each(|subscriptions| subscriptions.rules = u64::MAX);
         self.follow_homes();

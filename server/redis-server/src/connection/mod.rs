@@ -88,7 +88,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(crate) fn new(stream: T, store: S, client: Client, state: ConnectionState) -> Self {
         let session = store.session(&client);
         let limits = limits(&state, &session);
-        let held = MemoryGuard::new(state.port.clone(), state.connected().clone());
+        let held = MemoryGuard::new(state.connected().clone());
         let wire = Wire::new(stream, RequestParser::new(limits), held);
         let batch = Vec::new();
         let watched = BTreeMap::new();

@@ -15,6 +15,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// How often a paused client checks whether it may continue.
 const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The memory for each argument of a blocked command.
+const WAITING_KEY_BYTES: usize = 512;
+
 /// Whether a blocking command found nothing.
 fn is_empty(response: &Response) -> bool {
     matches!(response, Response::Replies(replies) if matches!(replies[..], [Reply::Null | Reply::NullArray]))
@@ -39,6 +42,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.note(command.spec().name, 1);
         self.show(std::slice::from_ref(&command));
         self.state.connected().begin_waiting();
+        // The shard has an entry for each of its keys.
+        self.wire.keep_beside(2 * command.len_bytes() + WAITING_KEY_BYTES * command.arguments().len());
         let started_at = Instant::now();
         let connected = self.state.connected().clone();
         let response = {

@@ -35,7 +35,9 @@ impl fmt::Debug for Subscribers {
 
 impl SubscriberInterest for Subscribers {
     fn count(&self, message: &Message) -> usize {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).count(message)
+        let mut fanout = quorate_redis_data::pubsub::Fanout::counting();
+        while !self.0.read().unwrap_or_else(PoisonError::into_inner).advance(message, &mut fanout) {}
+        fanout.count
     }
 
     fn notifications(&self) -> Notifications {
@@ -125,7 +127,7 @@ impl Inner {
     fn serve(&mut self, effects: &[Effect]) {
         self.broker.2.changed(Default::default(), self.dataset.changed_keys(effects).as_deref());
         for message in self.dataset.take_published() {
-            self.broker.0.read().unwrap_or_else(PoisonError::into_inner).deliver(&message);
+            self.broker.0.read().unwrap_or_else(PoisonError::into_inner).publish(&message);
         }
         if self.waiting.is_empty() {
             return;

@@ -101,15 +101,15 @@ fn a_client_that_reads_no_replies_is_not_read_either() {
 
 #[test]
 fn the_client_with_the_most_memory_is_closed() {
-    let server = Server::start(Config { memory: Memory::new(4 << 20), ..Config::default() }, None);
+    let server = Server::start(Config { memory: Memory::new(64 << 20), ..Config::default() }, None);
     let mut small = server.connect();
     let mut large = server.connect();
     let echo = |len: usize| format!("*2\r\n$4\r\nECHO\r\n${len}\r\n{}\r\n", "x".repeat(len));
     small.check(&format!("MULTI\r\n{}", echo(100_000)), "+OK\r\n+QUEUED\r\n");
-    large.send(&format!("MULTI\r\n{}", echo(900_000)));
+    large.send(&format!("MULTI\r\n{}", echo(14_400_000)));
     large.read("+OK\r\n+QUEUED\r\n".len());
     // The connection may be closed while it still sends.
-    let _ = large.0.write_all(echo(900_000).as_bytes());
+    let _ = large.0.write_all(echo(14_400_000).as_bytes());
     assert_eq!(large.rest(), "");
     small.check("PING\r\n", "+QUEUED\r\n");
 }
