@@ -52,6 +52,7 @@ jobs:
           - growth
           - jobs
           - healing
+          - neighbor
           - split-speed
           - instructions
           - saga-timers

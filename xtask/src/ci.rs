@@ -48,6 +48,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 
     // These steps measure times, so nothing runs beside them.
     report.step("commands", || ci.trial("doc-commands", &[]))?;
+    report.step("neighbor", || ci.trial("neighbor", &["--smoke"]))?;
     report.step("faults", || ci.trial("faults", &["--smoke"]))?;
     if is_full {
         for name in ["etcd-suite", "kafka", "chart", "healing"] {

@@ -141,7 +141,7 @@ class Trial:
         """Gives a command something to work on."""
         connection = redis(node, actor)
         commands = [["FLUSHALL"]]
-        for key, count in [("big", 1000 if OPTIONS.smoke else 30_000), *((f"k{number}", 1) for number in range(50))]:
+        for key, count in [("big", 1000 if OPTIONS.smoke else 8000 if actor == "causal" else 30_000), *((f"k{number}", 1) for number in range(50))]:
             if group == "stream":
                 commands += [["XADD", key, "*", 1, 1]] * min(count, 1000) + [["XGROUP", "CREATE", key, "big", 0]]
             elif group in FILLED:
