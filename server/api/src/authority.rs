@@ -12,13 +12,16 @@
 //! **Source.** RFC 9113 §3.4, §4.1, §6.2; RFC 7541 §5, §6, appendix B.
 
 use http::uri::Authority;
+use quorate_front_end::unread_input::UnreadInput;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD_LEN_BYTES: usize = 9;
+const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const FLAG_PADDED: u8 = 0x8;
 const FLAG_PRIORITY: u8 = 0x20;
@@ -45,12 +48,19 @@ impl<S> AuthorityRewriter<S> {
     pub(crate) fn new(inner: S) -> Self {
         AuthorityRewriter { inner, frames: Frames::default(), held: Vec::new(), ready_len_bytes: 0 }
     }
+
+    /// Also reports the data frames.
+    pub(crate) fn counting(mut self, unread: Arc<UnreadInput>) -> Self {
+        self.frames.unread = Some(unread);
+        self
+    }
 }
 
 /// The position in the connection.
 #[derive(Default)]
 struct Frames {
     has_preface: bool,
+    unread: Option<Arc<UnreadInput>>,
     /// The rest of a frame that needs no change, or of a connection that is not HTTP/2.
     unchanged_len_bytes: usize,
 }
@@ -76,7 +86,9 @@ impl Frames {
                 return at;
             };
             let len_bytes = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
-            if head[3] == HEADERS && len_bytes <= HELD_FRAME_MAX_LEN_BYTES {
+            if head[3] == DATA {
+                self.unread.iter().for_each(|unread| unread.received(len_bytes));
+            } else if head[3] == HEADERS && len_bytes <= HELD_FRAME_MAX_LEN_BYTES {
                 let Some(payload) = payload.get_mut(..len_bytes) else { return at };
                 // Leave invalid input to the HTTP/2 library.
                 let _ = correct_headers(head[4], payload);

@@ -8,7 +8,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate_driver::{Handle, help_before_sleep};
-use quorate_front_end::connections::{CONNECTION_WINDOW_LEN_BYTES, Connection};
+use quorate_front_end::connections::Connection;
 use quorate_front_end::counters::Method;
 use quorate_front_end::etcd;
 use quorate_front_end::grpc::{self, Body, Status};
@@ -17,6 +17,7 @@ use quorate_front_end::options::{Port, ServerOptions};
 use quorate_front_end::response::{PendingResponse, refuse};
 use quorate_front_end::server::Server;
 use quorate_front_end::tls::{Handshakes, PeerIdentity};
+use quorate_front_end::unread_input::{CONNECTION_WINDOW_LEN_BYTES, ClientBody};
 use quorate_http::json_error;
 use quorate_redis_server::Threads;
 use quorate_tls::{ClientListener, Incomplete, NewConnection};
@@ -119,6 +120,7 @@ async fn connection(
     socket: NewConnection,
     permit: Connection,
 ) {
+    permit.holder.set_address(socket.address.ip());
     let server = server.at(socket.address.ip());
     let socket = match socket.into_stream() {
         Ok(socket) => socket,
@@ -165,7 +167,8 @@ where
     let client = server.client.clone();
     let builder = builder(CallExecutor(server.clone()));
     let front = ConnectionService { server, peer };
-    let stream = Gathered::new(AuthorityRewriter::new(stream));
+    let stream =
+        Gathered::new(AuthorityRewriter::new(stream).counting(front.server.connection.unread.clone()));
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), front));
     let has_calls = || client.has_open_calls();
     let ended = tokio::select! {
@@ -224,6 +227,7 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
         if self.peer.0.is_some() {
             request.extensions_mut().insert(self.peer.clone());
         }
+        let request = request.map(|body| self.server.connection.unread.body(body));
         let server = self.server.clone();
         let barrier = server.options.barrier.as_ref().filter(|barrier| barrier.is_closed());
         Infallibly(match barrier.filter(|_| server.options.port != Port::Metrics).cloned() {
@@ -233,13 +237,13 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     }
 }
 
-fn is_grpc(request: &Request<Incoming>) -> bool {
+fn is_grpc(request: &Request<ClientBody>) -> bool {
     let kind = request.headers().get(header::CONTENT_TYPE);
     request.version() == Version::HTTP_2
         && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-fn handle(server: Arc<Server>, request: Request<Incoming>) -> PendingResponse {
+fn handle(server: Arc<Server>, request: Request<ClientBody>) -> PendingResponse {
     let is_grpc = is_grpc(&request);
     match Method::of(request.uri().path()) {
         _ if is_grpc && !server.options.port.takes_calls() => {
@@ -258,7 +262,7 @@ fn handle(server: Arc<Server>, request: Request<Incoming>) -> PendingResponse {
 async fn handle_later(
     server: Arc<Server>,
     barrier: Arc<StartBarrier>,
-    request: Request<Incoming>,
+    request: Request<ClientBody>,
 ) -> Response<Body> {
     let is_grpc = is_grpc(&request);
     let (parts, body) = request.into_parts();

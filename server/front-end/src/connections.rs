@@ -10,17 +10,15 @@
 
 use crate::flag::Flag;
 use crate::slow_log::Limit;
+use crate::unread_input::UnreadInput;
 use quorate_driver::ConnectionPermits;
-use quorate_redis_server::{Accounts, Charge, Holder, Owner, PortKind};
+use quorate_redis_server::{Accounts, Holder, Owner, PortKind};
 use quorate_tls::Incomplete;
-use quorate_types::Lock;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::sync::watch;
 
-/// How much of all calls of a connection a client may send before the server reads it.
-pub const CONNECTION_WINDOW_LEN_BYTES: u32 = 4 << 20;
 const DEFAULT_MAX: usize = 16_384;
 /// How many connections can exceed the limit, because they replace those of strangers.
 const CLOSING_MAX: usize = 16;
@@ -48,7 +46,7 @@ pub struct Connection {
     stalled: watch::Sender<bool>,
     /// Its part of the account of its user.
     pub holder: Arc<Holder>,
-    window: Mutex<Weak<Charge>>,
+    pub unread: Arc<UnreadInput>,
     pub(crate) responses: PendingResponses,
     /// The number of login attempts that have not succeeded, for [`Claim`](crate::passwords::Claim).
     pub(crate) login_attempts: AtomicU64,
@@ -98,8 +96,8 @@ impl Connections {
             return Some(Connection {
                 shared,
                 stalled,
+                unread: UnreadInput::new(holder.clone()),
                 holder,
-                window: Mutex::default(),
                 responses: PendingResponses::default(),
                 login_attempts: AtomicU64::new(0),
                 permits: Mutex::default(),
@@ -156,20 +154,12 @@ impl Connection {
         }
     }
 
-    /// Counts what HTTP/2 receives for the requests of a user while they wait. All of them share one window.
-    pub(crate) fn charge_window(&self) -> Option<Arc<Charge>> {
-        self.holder.user_id()?;
-        let mut window = self.window.hold();
-        let charge = window
-            .upgrade()
-            .unwrap_or_else(|| Arc::new(self.holder.charge(CONNECTION_WINDOW_LEN_BYTES as usize)));
-        *window = Arc::downgrade(&charge);
-        Some(charge)
-    }
-
     /// As [`Holder::assign`].
     pub(crate) fn assign(&self, owner: Owner<'_>) -> bool {
-        self.holder.assign(owner, self.shared.max)
+        let is_assigned = self.holder.assign(owner, self.shared.max);
+        // What has arrived before the login counts from now on.
+        self.unread.received(0);
+        is_assigned
     }
 
     /// Raised when the connection must be closed.

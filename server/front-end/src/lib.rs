@@ -54,6 +54,7 @@ pub mod session;
 pub mod slow_log;
 pub mod staleness;
 pub mod tls;
+pub mod unread_input;
 
 pub use access::{AuthOptions, AuthOptionsError, JwtKeys, Principal, TokenKind};
 pub use connections::Connections;

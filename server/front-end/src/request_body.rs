@@ -5,12 +5,12 @@
 //! body is received and discarded meanwhile, within limits.
 
 use crate::budget::{Inbox, Permit, SHORT_LEN_BYTES};
+use crate::unread_input::ClientBody;
 use bytes::BytesMut;
 use http::request::Parts;
 use http::{Request, Version, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use quorate_types::Bytes;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// A body whose rest is discarded when it is dropped.
 pub struct RequestBody {
     /// `None` after its end.
-    body: Option<Incoming>,
+    body: Option<ClientBody>,
     /// Whether the client sends all of it before it reads the response.
     is_sent: bool,
     /// Whether the client waits until the node wants the body.
@@ -34,7 +34,7 @@ pub struct RequestBody {
 
 impl RequestBody {
     /// Gives a request this type of body.
-    pub fn of(request: Request<Incoming>) -> Request<RequestBody> {
+    pub fn of(request: Request<ClientBody>) -> Request<RequestBody> {
         let is_sent = request.version() < Version::HTTP_2;
         let is_held_back = request.headers().contains_key(header::EXPECT);
         request.map(|body| RequestBody { body: Some(body), is_sent, is_held_back })

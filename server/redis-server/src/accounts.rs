@@ -5,7 +5,8 @@
 //!
 //! **Idea:** each connection of any port is a [`Holder`], and belongs to the *account* of the user that has last logged
 //! in on it. If the accounts hold too much, the largest one loses its largest connection. Clients without a login
-//! share a small allowance of their own. Their oldest connection is closed, because a login takes only a moment.
+//! share a small allowance of their own. An old connection of their busiest address is closed, because a login takes
+//! only a moment. The idle connections of users are limited when they log in, so no request competes with them.
 //!
 //! **Invariant:** an account holds the sum of its open connections. No connection is closed because of a larger
 //! account.
@@ -16,8 +17,9 @@ use crate::busy_time::BusyTime;
 use quorate_types::Lock;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// All accounts may hold the memory limit divided by this, within these bounds. The upper one applies without a limit.
@@ -28,6 +30,10 @@ const UNLIMITED_BYTES: usize = 1 << 30;
 const STRANGERS_SHARE: usize = 4;
 /// One of their connections may hold their allowance divided by this. So it cannot push out all logins in progress.
 const STRANGER_CONNECTION_SHARE: usize = 8;
+/// The memory of an idle connection, by the kind of port.
+const IDLE_BYTES: [usize; 2] = [24 << 10, 64 << 10];
+/// One of this many oldest connections of strangers is closed.
+const OLDEST_MAX: usize = 64;
 
 /// Whose account a connection belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,6 +92,7 @@ pub struct Holder {
     kind: PortKind,
     close: Box<dyn Fn() + Send + Sync>,
     has_user: AtomicBool,
+    address: OnceLock<IpAddr>,
     holding: Mutex<Holding>,
 }
 
@@ -120,8 +127,13 @@ impl Account {
         all.into_iter().max_by_key(|holder| holder.holding.hold().len_bytes)
     }
 
+    /// Among the oldest connections, the first one from the most frequent address. So a flood pushes out only itself.
     fn oldest(&self, kind: PortKind) -> Option<Arc<Holder>> {
-        self.holders.hold()[kind as usize].values().find_map(Weak::upgrade)
+        let oldest: Vec<_> =
+            self.holders.hold()[kind as usize].values().filter_map(Weak::upgrade).take(OLDEST_MAX).collect();
+        let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+        oldest.iter().for_each(|holder| *counts.entry(holder.address.get().copied()).or_default() += 1);
+        oldest.into_iter().rev().max_by_key(|holder| counts.get(&holder.address.get().copied()))
     }
 
     fn usage(&self) -> AccountUsage {
@@ -183,6 +195,7 @@ impl Accounts {
             kind,
             close: Box::new(close),
             has_user: AtomicBool::new(false),
+            address: OnceLock::new(),
             holding,
         });
         holder.join(
@@ -226,12 +239,28 @@ impl Accounts {
         }
     }
 
+    fn has_its_connections(&self, account: &Account, kind: PortKind, connections_max: usize) -> bool {
+        let own = account.holders.hold().each_ref().map(BTreeMap::len);
+        let all = self.user_connections.each_ref().map(|count| count.load(Relaxed));
+        let memory = |counts: [usize; 2]| {
+            counts.iter().zip(IDLE_BYTES).map(|(count, each)| count * each).sum::<usize>()
+        };
+        let has_share = |own: usize, all: usize, max: usize| own >= max.saturating_sub(all).saturating_mul(3);
+        own[kind as usize] > 0
+            && (has_share(own[kind as usize], all[kind as usize], connections_max)
+                || has_share(memory(own), memory(all), self.max_bytes()))
+    }
+
     /// Closes connections until both limits hold.
     fn enforce(&self) {
         let max_bytes = self.max_bytes();
         while self.strangers.held_bytes.load(Relaxed) > max_bytes / STRANGERS_SHARE {
-            let oldest = [PortKind::Redis, PortKind::Http].map(|kind| self.strangers.oldest(kind));
-            let Some(oldest) = oldest.into_iter().flatten().min_by_key(|holder| holder.id) else { break };
+            let [redis, http] = self.strangers.holders.hold().each_ref().map(BTreeMap::len);
+            let Some(oldest) =
+                self.strangers.oldest(if redis > http { PortKind::Redis } else { PortKind::Http })
+            else {
+                break;
+            };
             oldest.evict();
         }
         while self.held_bytes.load(Relaxed) > max_bytes {
@@ -254,17 +283,14 @@ impl Accounts {
 
 impl Holder {
     /// Moves the connection to the account of `owner`. Returns false and changes nothing if that user has three
-    /// quarters of the connections that the others leave of `connections_max`.
+    /// quarters of the connections that the others leave of `connections_max`, or of the memory for them.
     pub fn assign(self: &Arc<Self>, owner: Owner<'_>, connections_max: usize) -> bool {
         let mut holding = self.holding.hold();
         if holding.account.as_ref().is_none_or(|account| self.accounts.owner_of(account) == owner) {
             return true;
         }
         let account = self.accounts.account(owner);
-        let own = account.holders.hold()[self.kind as usize].len();
-        let free =
-            connections_max.saturating_sub(self.accounts.user_connections[self.kind as usize].load(Relaxed));
-        if account.name.is_some() && own > 0 && own >= free.saturating_mul(3) {
+        if account.name.is_some() && self.accounts.has_its_connections(&account, self.kind, connections_max) {
             return false;
         }
         self.leave(&mut holding);
@@ -312,13 +338,14 @@ impl Holder {
         (held_bytes + len_bytes <= share_bytes).then(|| self.charge(len_bytes))
     }
 
-    /// The memory of the idle connection. Without access control, only the number of connections is limited.
+    /// The memory of the idle connection of a stranger. For others, the number of connections is limited.
     fn idle_bytes(&self, account: &Account) -> usize {
-        match self.kind {
-            _ if account.id == self.accounts.anybody.id => 0,
-            PortKind::Redis => 24 << 10,
-            PortKind::Http => 64 << 10,
-        }
+        if account.id == self.accounts.strangers.id { IDLE_BYTES[self.kind as usize] } else { 0 }
+    }
+
+    /// Sets the address of its client.
+    pub fn set_address(&self, address: IpAddr) {
+        self.address.get_or_init(|| address);
     }
 
     fn join(self: &Arc<Self>, holding: &mut Holding, account: Arc<Account>) {
@@ -414,7 +441,7 @@ mod tests {
         let (other, is_closed) = connect(&accounts, Owner::User("b"));
         let charge = other.try_charge(30 * MIB).expect("it is below its share");
         assert!(!is_closed.load(Relaxed));
-        assert_eq!(many.iter().filter(|(_, is_closed)| is_closed.load(Relaxed)).count(), 25);
+        assert_eq!(many.iter().filter(|(_, is_closed)| is_closed.load(Relaxed)).count(), 20);
         drop((many, charges, other, charge));
         assert_eq!((accounts.held_bytes.load(Relaxed), accounts.usage()), (0, Vec::new()));
     }
@@ -439,5 +466,26 @@ mod tests {
         };
         let taken = ["a", "b", "c"].map(|user| std::iter::from_fn(|| log_in(user)).collect::<Vec<_>>());
         assert_eq!(taken.map(|connections| connections.len()), [48, 12, 3]);
+    }
+
+    #[test]
+    fn idle_connections_neither_block_requests_nor_pay_for_those_of_others() {
+        let accounts = accounts();
+        let idle: Vec<_> = (0..1200).map(|_| connect(&accounts, Owner::User("b"))).collect();
+        assert!(!connect(&accounts, Owner::Stranger).0.assign(Owner::User("b"), usize::MAX));
+        let (other, _) = connect(&accounts, Owner::User("a"));
+        let _charge = other.charge(60 * MIB);
+        assert!(
+            idle[0].0.try_charge(MIB).is_some() && idle.iter().all(|(_, is_closed)| !is_closed.load(Relaxed))
+        );
+    }
+
+    #[test]
+    fn a_flood_of_strangers_spares_a_slow_login_from_another_address() {
+        let accounts = accounts();
+        let (slow, is_closed) = connect(&accounts, Owner::Stranger);
+        slow.set_address([10, 0, 0, 1].into());
+        let _flood: Vec<_> = (0..1000).map(|_| connect(&accounts, Owner::Stranger)).collect();
+        assert!(!is_closed.load(Relaxed));
     }
 }

@@ -125,6 +125,7 @@ impl Connected {
             let holder = accounts.open(PortKind::Redis, false, move || {
                 this.upgrade().iter().for_each(|connected| connected.close());
             });
+            holder.set_address(address.ip());
             Connected::new(id, address, local_address, holder)
         })
     }

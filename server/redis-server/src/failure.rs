@@ -25,6 +25,8 @@ pub enum CommandFailure {
     /// The disk of this node is almost full, and the command may add data. Nothing was done.
     DiskAlmostFull,
     OverQuota(OverQuota),
+    /// The requests of this user need more than its share of the memory. Nothing was done.
+    TooManyArguments,
     /// The keyspace was dropped during the command. Nothing was done.
     KeyspaceReplaced,
     /// The user may not use this keyspace, or it does not exist. Nothing was done.
@@ -105,6 +107,9 @@ impl fmt::Display for CommandFailure {
                 return write!(f, "NOPERM this user has no permissions to run the '{command}' command");
             }
             CommandFailure::OverQuota(quota) => return write!(f, "QUOTA {quota}"),
+            CommandFailure::TooManyArguments => {
+                "OOM nothing was done: this user has no memory left for so many arguments: send fewer at once"
+            }
             CommandFailure::KeyspaceReplaced => {
                 "TRYAGAIN the keyspace was dropped, so nothing was done: try again"
             }

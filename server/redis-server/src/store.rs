@@ -201,6 +201,11 @@ pub trait Session: Send + 'static {
         true
     }
 
+    /// The memory that each argument needs in this database, outside of the budget of its request.
+    fn argument_bytes(&self, _database: u16) -> usize {
+        0
+    }
+
     /// Whether `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` see only the shards that this node leads. Clients of Redis
     /// Cluster send them to every primary, and merge the replies. A new session sees all shards.
     fn list_only_own_shards(&mut self, is_limited: bool);

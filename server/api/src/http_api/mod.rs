@@ -16,7 +16,6 @@ pub use routes::api_sections;
 
 use crate::json_api;
 use http::{Method, Request, Response, StatusCode};
-use hyper::body::Incoming;
 use quorate_driver::{AuditEvent, AuditKind, audit_name, counted_if};
 use quorate_front_end::gate::{Arrival, Right, named_keyspace};
 use quorate_front_end::grpc::Body;
@@ -24,6 +23,7 @@ use quorate_front_end::http_request::{CAPACITY_TIMEOUT, PAGE_LEN_BYTES};
 use quorate_front_end::page::Page;
 use quorate_front_end::request_body::{RequestBody, Reservation};
 use quorate_front_end::server::Server;
+use quorate_front_end::unread_input::ClientBody;
 use quorate_http::{ErrorCode, Unrouted, json_error};
 use quorate_management::console;
 use quorate_node::RefusalCause;
@@ -34,7 +34,7 @@ use tower_service::Service;
 static ROUTER: LazyLock<axum::Router> = LazyLock::new(routes::router);
 
 /// Handles a request that is not gRPC.
-pub(crate) async fn respond(server: Arc<Server>, request: Request<Incoming>) -> Response<Body> {
+pub(crate) async fn respond(server: Arc<Server>, request: Request<ClientBody>) -> Response<Body> {
     let request = RequestBody::of(request);
     if let Err((code, refusal)) = access::check(&server.options, server.address, &request) {
         return whole(json_error(code, &refusal), request.method() == Method::HEAD);

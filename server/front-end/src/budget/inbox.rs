@@ -54,13 +54,7 @@ impl Inbox {
         let mut permit = if is_short {
             budget.charge(self.client, len_bytes as u64)
         } else {
-            match budget.take_now(self.client, len_bytes as u64) {
-                Some(permit) => permit,
-                None => {
-                    let _buffered = self.connection.charge_window();
-                    budget.take(self.client, len_bytes as u64).await
-                }
-            }
+            budget.take(self.client, len_bytes as u64).await
         };
         permit.unread =
             Some(budget.state.hold().sent(self.client.origin, permit.len_bytes, &self.connection));

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 /// A request body.
 pub enum Incoming {
     /// From the client's connection.
-    Connection(hyper::body::Incoming),
+    Connection(crate::unread_input::ClientBody),
     /// A converted body. Its `size_hint` is at least the memory of the message that it has begun.
     Converted(Pin<Box<dyn Body<Data = Bytes, Error = Status> + Send + Sync>>),
 }

@@ -642,6 +642,15 @@ impl Session for RedisSession {
         declared.level.has_leader() && !declared.is_sharded() && declared.quota_requests_per_s.is_none()
     }
 
+    fn argument_bytes(&self, database: u16) -> usize {
+        // These are measured: for the update and its rows, and for the parts and locks of a transaction.
+        match self.databases.declared.get(self.databases.index(database)) {
+            Some(declared) if !declared.level.has_leader() => 512,
+            Some(declared) if declared.is_sharded() => 256,
+            _ => 64,
+        }
+    }
+
     fn list_only_own_shards(&mut self, is_limited: bool) {
         self.lists_only_own_shards = is_limited;
     }

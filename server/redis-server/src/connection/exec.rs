@@ -112,6 +112,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.store.on_out_of_memory(database);
             return Some(ResourceLimit::Memory.transaction_refusal());
         }
+        let _charge = match self.charge_arguments(&commands) {
+            Ok(charge) => charge,
+            Err(failure) => return Some(failure.reply()),
+        };
         self.note("exec", commands.len());
         self.show(&commands);
         self.note_reads(&commands, true);

@@ -14,6 +14,7 @@ mod subscriptions;
 mod tracking;
 mod waiting;
 
+use crate::accounts::Charge;
 use crate::client_memory::MemoryGuard;
 use crate::commands::{client, cluster, config, is, unsupported};
 use crate::failure::CommandFailure;
@@ -42,6 +43,8 @@ pub(crate) use tracking::forget_tracked_keys;
 const BATCH_MAX: usize = 1024;
 /// A connection that is busy with its own commands lets the others of its thread run after this time.
 const TURN: Duration = Duration::from_micros(500);
+/// A request with fewer arguments needs no accounting of its memory.
+const FREE_ARGUMENTS: usize = 8192;
 const BATCH_KEPT_MAX: usize = 32;
 /// Less output needs no accounting of its memory.
 const SHORT_LEN_BYTES: usize = 16 << 10;
@@ -497,6 +500,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.note_reads(&self.batch, false);
         self.session.list_only_own_shards(self.state.is_cluster_client());
         let mut batch = std::mem::take(&mut self.batch);
+        let _charge = match self.charge_arguments(&batch) {
+            Ok(charge) => charge,
+            Err(failure) => return self.write_replies(Err(failure), count).await.map(drop),
+        };
         while !batch.is_empty() {
             // After a long reply, the rest of the batch may have to be executed again.
             let may_be_left = batch.iter().skip(1).any(|command| command.spec().may_be_costly());
@@ -532,6 +539,17 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             batch = again.split_off(replied);
         }
         Ok(())
+    }
+
+    /// Charges the memory that the store needs for the arguments of a long request.
+    #[inline]
+    fn charge_arguments(&self, commands: &[Command]) -> Result<Option<Charge>, CommandFailure> {
+        let count: usize = commands.iter().map(|command| command.arguments().len()).sum();
+        if count <= FREE_ARGUMENTS {
+            return Ok(None);
+        }
+        let len_bytes = count * self.session.argument_bytes(commands[0].database());
+        self.state.connected().holder.try_charge(len_bytes).map(Some).ok_or(CommandFailure::TooManyArguments)
     }
 
     /// Keeps the memory of a short batch for the next one.
