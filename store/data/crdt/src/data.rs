@@ -26,6 +26,10 @@ use std::sync::Arc;
 
 /// Shorter replies need so little memory that they are not checked against the node's limit.
 const SHORT_LEN_BYTES: usize = 64 << 10;
+/// How much deletes may add beyond a quota.
+const TOMBSTONES_MAX_BYTES: u64 = 16 << 20;
+const TOO_MANY_TOMBSTONES: &str = "OOM nothing was done: the quota is used up by deletes that not all replicas have yet. \
+                                   Try again when all nodes respond, or raise quota_bytes";
 
 /// The result of [`MergedData::evaluate`].
 #[derive(Clone, PartialEq, Debug)]
@@ -235,6 +239,8 @@ impl MergedData {
                 let is_long = len_bytes + reply.len_bytes() > SHORT_LEN_BYTES;
                 let checked = is_long.then(|| self.dataset().check_replies(len_bytes + reply.memory_bytes()));
                 checked.and_then(Result::err).unwrap_or(reply)
+            } else if max_bytes < usize::MAX && self.has_too_many_tombstones(std::slice::from_ref(command)) {
+                Reply::error(TOO_MANY_TOMBSTONES)
             } else if max_bytes < usize::MAX && self.exceeds_quota(std::slice::from_ref(command)) {
                 // A transaction was checked as a whole.
                 ResourceLimit::Memory.refusal()
@@ -263,12 +269,23 @@ impl MergedData {
         more > 0 && self.memory_bytes() + more as u64 > quota_bytes
     }
 
+    /// A delete leaves a tombstone even if its key does not exist, until all replicas have it. A flush always passes.
+    fn has_too_many_tombstones(&self, commands: &[Command]) -> bool {
+        let is_over = |quota_bytes: u64| {
+            self.registers.merge_state_bytes() as u64 > quota_bytes.saturating_add(TOMBSTONES_MAX_BYTES)
+        };
+        self.quota_bytes.is_some_and(is_over)
+            && commands.iter().any(|command| !command.spec().is_read() && command.first_key().is_some())
+    }
+
     /// The error if these commands together exceed the quota, or the budget of one request. Changes nothing.
     ///
     /// # Panics
     /// If a command's database does not exist.
     pub fn transaction_refusal(&mut self, unix_ms: i64, seed: u64, commands: &[Command]) -> Option<Reply> {
-        if self.exceeds_quota(commands) {
+        if self.has_too_many_tombstones(commands) {
+            return Some(Reply::error(TOO_MANY_TOMBSTONES));
+        } else if self.exceeds_quota(commands) {
             return Some(ResourceLimit::Memory.transaction_refusal());
         }
         let may_exceed =

@@ -73,8 +73,14 @@ impl Dataset {
         let state = self.state();
         let code_bytes =
             (state.library().keys().memory_bytes() + state.scripts().keys().memory_bytes()) as u64;
-        let key_bytes: usize = state.selectable().iter().map(|database| database.keys().memory_bytes()).sum();
-        code_bytes.saturating_sub(FREE_CODE_BYTES) + if self.can_evict() { 0 } else { key_bytes as u64 }
+        let evicting = self.eviction().filter(|_| self.can_evict());
+        let lasting_bytes = |keys: &crate::keys::Keys| match evicting {
+            None => keys.memory_bytes(),
+            Some(limit) if limit.policy.takes_any() => 0,
+            Some(_) => keys.memory_bytes() - keys.expiring_bytes(),
+        };
+        let key_bytes: usize = state.selectable().iter().map(|database| lasting_bytes(database.keys())).sum();
+        code_bytes.saturating_sub(FREE_CODE_BYTES) + key_bytes as u64
     }
 
     /// The size up to which these commands may add data, and the reason.

@@ -40,6 +40,8 @@ pub(crate) struct Keys {
     field_deadlines: Deadlines,
     hash: StateHash,
     memory_bytes: usize,
+    /// The part of that for keys with an expiry.
+    expiring_bytes: usize,
     /// The size of the strings whose rows must be written. Replaced ones may count, too.
     unwritten_len_bytes: usize,
 }
@@ -50,6 +52,8 @@ struct Bucket {
     table: NameTable<Record>,
     hash: u128,
     memory_bytes: usize,
+    /// The part of that for keys with an expiry.
+    expiring_bytes: usize,
 }
 
 /// Sums over the [service keys](is_service_key).
@@ -112,6 +116,10 @@ pub(crate) fn memory_bytes(body: &Body) -> usize {
 }
 
 impl Share {
+    fn expiring_bytes(&self) -> usize {
+        if self.expiries_ms[0].is_some() { self.memory_bytes } else { 0 }
+    }
+
     fn of(body: &Body) -> Share {
         let opened @ Opened { name, expires_at_ms, content } = body.open();
         let kind = u64::from(content.row_kind()) << 1 | u64::from(expires_at_ms.is_some());
@@ -150,6 +158,7 @@ impl Keys {
             field_deadlines: Deadlines::default(),
             hash: StateHash::default(),
             memory_bytes: 0,
+            expiring_bytes: 0,
             unwritten_len_bytes: 0,
         }
     }
@@ -183,6 +192,11 @@ impl Keys {
         self.memory_bytes
     }
 
+    /// The part of that for keys with an expiry.
+    pub(crate) fn expiring_bytes(&self) -> usize {
+        self.expiring_bytes
+    }
+
     /// The part of the memory that is in the buckets from `at` on.
     pub(crate) fn memory_bytes_from(&self, at: u8) -> usize {
         self.buckets.iter().skip(at.into()).flatten().map(|bucket| bucket.memory_bytes).sum()
@@ -205,7 +219,9 @@ impl Keys {
             self.buckets = vec![None; BUCKETS];
             self.lens = vec![0; BUCKETS];
         }
-        let empty = || Box::new(Bucket { table: NameTable::new(self.seed), hash: 0, memory_bytes: 0 });
+        let empty = || {
+            Box::new(Bucket { table: NameTable::new(self.seed), hash: 0, memory_bytes: 0, expiring_bytes: 0 })
+        };
         self.buckets[usize::from(bucket)].get_or_insert_with(empty)
     }
 
@@ -304,8 +320,10 @@ impl Keys {
         new.row.iter().for_each(|row| difference.add_item(row));
         let bucket = self.bucket_mut(position.bucket);
         bucket.hash = bucket.hash.wrapping_add(difference.0);
+        bucket.expiring_bytes = bucket.expiring_bytes + new.expiring_bytes() - old.expiring_bytes();
         bucket.memory_bytes = bucket.memory_bytes + new.memory_bytes - old.memory_bytes;
         self.hash.0 = self.hash.0.wrapping_add(difference.0);
+        self.expiring_bytes = self.expiring_bytes + new.expiring_bytes() - old.expiring_bytes();
         self.memory_bytes = self.memory_bytes + new.memory_bytes - old.memory_bytes;
         if old.is_service || new.is_service {
             let before = ServiceTotals::of(old);
@@ -407,6 +425,7 @@ impl Keys {
             upper.len += bucket.table.len();
             upper.hash.0 = upper.hash.0.wrapping_add(bucket.hash);
             upper.memory_bytes += bucket.memory_bytes;
+            upper.expiring_bytes += bucket.expiring_bytes;
             *upper.bucket_mut(number) = *bucket;
             upper.lens[usize::from(number)] = std::mem::take(&mut self.lens[usize::from(number)]);
         }
@@ -418,6 +437,7 @@ impl Keys {
         self.service.replace(upper.service, ServiceTotals::default());
         self.hash.0 = self.hash.0.wrapping_sub(upper.hash.0);
         self.memory_bytes -= upper.memory_bytes;
+        self.expiring_bytes -= upper.expiring_bytes;
         Keys {
             deadlines: self.deadlines.split_off(at),
             field_deadlines: self.field_deadlines.split_off(at),
@@ -517,6 +537,7 @@ impl Keys {
         alive.push(self.incarnation);
         let mut hash = StateHash::default();
         let mut memory_bytes = 0;
+        let mut expiring_bytes = 0;
         let mut len = 0;
         let mut service = ServiceTotals::default();
         let mut deadlines = Vec::new();
@@ -529,6 +550,7 @@ impl Keys {
                 let Opened { name, content, .. } = record.body.open();
                 share.row.iter().for_each(|row| hash.add_item(row));
                 memory_bytes += share.memory_bytes;
+                expiring_bytes += share.expiring_bytes();
                 len += 1;
                 service.replace(ServiceTotals::default(), ServiceTotals::of(&share));
                 assert_eq!(bucket_of(record.name()), bucket, "a key is in the bucket of its slot");
@@ -547,6 +569,7 @@ impl Keys {
             }
         }
         assert_eq!((hash, memory_bytes, len), (self.hash, self.memory_bytes, self.len), "sums over the keys");
+        assert_eq!(expiring_bytes, self.expiring_bytes, "the sum over the keys with an expiry");
         assert_eq!(service, self.service, "all service keys are counted");
         if service.len > 0 {
             assert_eq!(self.service_keys().count(), service.len, "each bucket knows its service keys");

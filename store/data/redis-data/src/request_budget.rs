@@ -33,10 +33,10 @@ const UNMETERED_BYTES: usize = 128 << 10;
 const RESERVATION_MIN_BYTES: usize = 1 << 20;
 
 /// Beyond its limit, a request may use the free memory of the node, divided by this.
-const FREE_SHARE: u64 = 4;
+const FREE_SHARE: u64 = 2;
 
 static TOO_MUCH_MEMORY: Failure = Failure::fixed(
-    "ERR nothing was done: the request needs more than 256 MiB of memory, and more than a quarter of what is free. \
+    "ERR nothing was done: the request needs more than 256 MiB of memory, and more than half of what is free. \
      Use SCAN commands, smaller ranges or counts, or fewer commands in one transaction or script",
 );
 static TOO_MUCH_WORK: Failure = Failure::fixed(

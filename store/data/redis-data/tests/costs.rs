@@ -162,3 +162,15 @@ fn the_order_of_every_table_depends_on_the_seed_alone() {
         );
     }
 }
+
+#[test]
+fn one_key_with_an_expiry_does_not_lift_the_limit_of_a_cache() {
+    let mut dataset = Dataset::new(1);
+    dataset.set_eviction(Some(Eviction { policy: EvictionPolicy::VolatileLru, max_memory_bytes: 1 << 20 }));
+    run(&mut dataset, "SET other 1 EX 999");
+    (0..50).for_each(|number| drop(run(&mut dataset, &format!("SET {number} 1"))));
+    (0..50).for_each(|number| {
+        drop(run(&mut dataset, &format!("RENAME {number} {number}{}", "x".repeat(100_000))))
+    });
+    assert!((1 << 20..3 << 19).contains(&dataset.memory_bytes()), "{}", dataset.memory_bytes());
+}

@@ -70,7 +70,12 @@ impl Auth {
         let mut leases = BTreeSet::new();
         let mut all_keys = |id, granted: &Granted<'_>| {
             let is_new = leases.insert((id, granted.right == Right::Write));
-            if is_new { lease_keys(id, &|key| granted.has_key(key)) } else { Ok(true) }
+            // A lease can have many keys, and most users may use all keys of their keyspace.
+            if is_new && !granted.has(&crate::request::KeyRange::all()) {
+                lease_keys(id, &|key| granted.has_key(key))
+            } else {
+                Ok(true)
+            }
         };
         for need in needs {
             let has = match need {
