@@ -29,7 +29,8 @@ impl Overload {
         }
         let since = self.late.filter(|(_, last)| now.since(*last) < BURST).map_or(now, |(since, _)| since);
         self.late = Some((since, now));
-        now.since(since) >= BURST
+        // What has arrived before the first long wait belongs to the burst.
+        now.since(since) >= BURST.max(waited)
     }
 }
 
@@ -62,5 +63,10 @@ mod tests {
     #[test]
     fn bursts_are_served() {
         assert_eq!(executed([0, 5_000].into_iter().flat_map(|at_ms| [at_ms; 400])).len(), 800);
+    }
+
+    #[test]
+    fn a_backlog_without_new_requests_is_executed() {
+        assert_eq!(executed(std::iter::repeat_n(0, 1_500)).len(), 1_500);
     }
 }
