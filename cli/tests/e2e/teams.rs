@@ -185,6 +185,8 @@ fn quotas(cluster: &Cluster) {
     let again = "keyspace create small --level linearizable";
     check(cluster, "root", again, false, "user small, role small");
     root(cluster, &format!("{again} --keep-rights"));
+    root(cluster, "kv put k v --keyspace small");
+    check(cluster, "root", "kv compact 9000000000000000000 --keyspace small", false, "future revision");
     root(cluster, "user delete small");
     assert!(!root(cluster, "role list").contains("small"));
 }

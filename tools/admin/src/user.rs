@@ -232,7 +232,12 @@ impl Add {
         if !self.owner {
             return Ok(());
         }
-        client.role_add(pb::AuthRoleAddRequest { name: name.into() }).await?;
+        let advice =
+            format!("--owner creates the role {name}: if it exists, use --role {name}, or delete it first");
+        client
+            .role_add(pb::AuthRoleAddRequest { name: name.into() })
+            .await
+            .map_err(|error| Failure::new(format!("{error}; {advice}")))?;
         for keyspace in self.homes.iter().cloned() {
             let perm = Some(KeyspacePermission { keyspace, perm: None, owner: true });
             if let Err(error) =

@@ -1,5 +1,6 @@
 //! `quorate kv`: keys, transactions, watches and leases.
 
+mod compact;
 mod del;
 mod get;
 mod json;
@@ -41,6 +42,7 @@ enum Command {
     Txn(txn::Args),
     Watch(watch::Args),
     Lease(lease::Args),
+    Compact(compact::Args),
     Status(status::Args),
 }
 
@@ -65,6 +67,7 @@ impl Args {
                 Command::Txn(args) => args.run(&client, json).await,
                 Command::Watch(args) => args.run(&client, json).await,
                 Command::Lease(args) => args.run(&client, json).await,
+                Command::Compact(args) => args.run(&client, json).await,
                 Command::Status(args) => args.run(&self.connection, json).await,
             };
             // The outcome does not depend on this. A session that stays open is replaced by a newer one.

@@ -156,8 +156,10 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let used = report.live_len_bytes + history.len_bytes;
     let near = history.quota_bytes.filter(|quota| reaches(used, QUOTA_PERCENT, *quota));
     let finding = if history.has_space_alarm {
-        let problem =
-            format!("The keyspace {name} has the alarm NOSPACE, with {} of data and history.", bytes(used));
+        let problem = format!(
+            "The keyspace {name} has the alarm NOSPACE, with {} of keys, history and leases.",
+            bytes(used)
+        );
         let finding = Finding::new(Kind::QuotaUsed, Severity::Critical, problem)
             .impact("Writes that add data are refused. Reads and deletes succeed.");
         match name == DEFAULT_KEYSPACE {
@@ -172,10 +174,12 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
             .impact("At the quota, writes that add data will be refused.")
     };
     let finding = match history.len_bytes > report.live_len_bytes {
-        true => finding.fix(
-            format!("etcdctl compact {}", history.revision),
-            format!("as an owner of {name}: discards its {} of history", bytes(history.len_bytes)),
+        true if history.compacted_revision < history.revision && history.revision > 1 => finding.fix(
+            format!("quorate kv compact {} --keyspace {name}", history.revision),
+            format!("discards its history; that and its leases have {}", bytes(history.len_bytes)),
         ),
+        true => finding
+            .fix("etcdctl lease list", format!("as a user of {name}: leases count, too, so revoke some")),
         false => finding,
     };
     Some(finding.fix(

@@ -90,7 +90,9 @@ impl Bucket {
                 &"the key needs at least 32 characters: create one with `openssl rand -hex 32`",
             ));
         } else if !destination.endpoint.as_deref().is_none_or(is_url) {
-            return Err(invalid(&"the endpoint must be a valid URL that begins with http:// or https://"));
+            return Err(invalid(
+                &"the endpoint must be a valid URL: http:// or https://, a host, and a port up to 65535",
+            ));
         } else if ![&destination.region, &destination.access_key_id]
             .into_iter()
             .flatten()
