@@ -122,3 +122,18 @@ fn unstable_merge_state_is_counted_and_limited() {
     let data = replica.write(SHAPES[0]).data;
     assert!(data.memory_bytes() - data.dataset().memory_bytes() < 150_000);
 }
+
+#[test]
+fn deletes_of_missing_keys_cannot_exceed_a_quota_by_much() {
+    let Replica { mut data, tables, .. } = Replica::new();
+    data.set_quota(Some(1 << 20));
+    let delete = format!("del #{}", "x".repeat(50_000));
+    let accepted = (1..2_000).take_while(|&sequence| {
+        let commands = [command(&delete, sequence)];
+        let dot = Dot { replica: REPLICA, sequence };
+        data.transaction_refusal(0, 0, &commands).is_none()
+            && data.evaluate(&tables, dot, 0, 0, &commands).is_ok()
+    });
+    assert!((50..400).contains(&accepted.count()));
+    assert_eq!(data.transaction_refusal(0, 0, &[command("flushall", 0)]), None);
+}

@@ -170,7 +170,7 @@ fn one_key_with_an_expiry_does_not_lift_the_limit_of_a_cache() {
     run(&mut dataset, "SET other 1 EX 999");
     (0..50).for_each(|number| drop(run(&mut dataset, &format!("SET {number} 1"))));
     (0..50).for_each(|number| {
-        drop(run(&mut dataset, &format!("RENAME {number} {number}{}", "x".repeat(100_000))))
+        drop(run(&mut dataset, &format!("RENAME {number} {number}{}", "x".repeat(100_000))));
     });
     assert!((1 << 20..3 << 19).contains(&dataset.memory_bytes()), "{}", dataset.memory_bytes());
 }
