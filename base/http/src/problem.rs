@@ -135,7 +135,10 @@ pub fn json_error_with(code: ErrorCode, detail: &str, fields: Value) -> Response
         code: code.name(),
         further,
     };
-    response(code.status(), PROBLEM_JSON, format!("{}\n", json!(problem)))
+    let mut response = response(code.status(), PROBLEM_JSON, format!("{}\n", json!(problem)));
+    // For the counters of the server.
+    response.extensions_mut().insert(code);
+    response
 }
 
 #[cfg(test)]

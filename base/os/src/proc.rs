@@ -152,6 +152,16 @@ pub fn thread_cpu_time() -> Duration {
     rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
+/// The TCP segments that this machine or container has sent, and those that it had to send again.
+#[must_use]
+pub fn tcp_segments() -> Option<(u64, u64)> {
+    let text = fs::read_to_string("/proc/net/snmp").ok()?;
+    let mut lines = text.lines().filter(|line| line.starts_with("Tcp:"));
+    let fields = lines.next()?.split(' ').zip(lines.next()?.split(' '));
+    let field = |wanted: &str| fields.clone().find(|(name, _)| *name == wanted)?.1.parse().ok();
+    field("OutSegs").zip(field("RetransSegs"))
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

@@ -5,6 +5,7 @@ use crate::reload::Reloading;
 use crate::trusted::OrTrusted;
 use crate::{Allowed, HandshakeError, PeerCertificate, TlsError, TlsOptions, names, pem};
 use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use std::fmt;
 use std::sync::Arc;
@@ -25,6 +26,7 @@ pub struct Acceptor {
 struct Config {
     server: Arc<ServerConfig>,
     expires_at: Option<Duration>,
+    certificate: Option<CertificateDer<'static>>,
 }
 
 /// A connection after its handshake.
@@ -50,11 +52,24 @@ impl Acceptor {
         Ok(Acceptor { config: Arc::new(config), allowed, names_clients })
     }
 
-    /// When the certificate in use expires, as the time since 1970. Its file may already have another one, but with
+    /// When the chain in use expires, as the time since 1970. Its file may already have another one, but with
     /// the wrong key. Reads the files if they have changed.
     #[must_use]
     pub fn expires_at(&self) -> Option<Duration> {
         self.config.current_blocking().expires_at
+    }
+
+    /// Why the current files cannot be used. The previous ones stay in use until the next start.
+    #[must_use]
+    pub fn file_error(&self) -> Option<String> {
+        self.config.complaint()
+    }
+
+    /// Whether the certificate in use is valid for one of these hosts.
+    #[must_use]
+    pub fn is_valid_for_any(&self, hosts: &[String]) -> bool {
+        let allowed = Allowed { hostnames: hosts.to_vec(), ..Allowed::default() };
+        allowed.allows(self.config.current_blocking().certificate.as_ref())
     }
 
     /// Does the handshake within `limit`.
@@ -102,7 +117,11 @@ fn config(options: &TlsOptions, alpn: &[&str]) -> Result<Config, TlsError> {
         builder.with_no_client_auth()
     };
     let (chain, key) = pem::identity(identity)?;
-    let expires_at = chain.first().and_then(end_of);
+    // A file of authorities often keeps old ones. It is useless when the last one has expired.
+    let authorities = options.trusted_ca.as_deref().and_then(|path| pem::certificates(path).ok());
+    let trusted_until = authorities.iter().flatten().filter_map(end_of).max();
+    let expires_at = chain.iter().filter_map(end_of).chain(trusted_until).min();
+    let certificate = chain.first().cloned();
     let mut config = builder.with_single_cert(chain, key).map_err(|source| {
         let identity = identity.clone();
         TlsError::Pair { cert: identity.cert, key: identity.key, source }
@@ -110,5 +129,5 @@ fn config(options: &TlsOptions, alpn: &[&str]) -> Result<Config, TlsError> {
     config.alpn_protocols = names(alpn);
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    Ok(Config { server: Arc::new(config), expires_at })
+    Ok(Config { server: Arc::new(config), expires_at, certificate })
 }

@@ -38,9 +38,9 @@ pub async fn warn_before_expiry(options: Vec<TlsOptions>) {
     }
 }
 
-/// When the first certificate in a file expires.
+/// When the chain in a file expires.
 fn expires_at(file: &Path) -> Result<Option<Duration>, TlsError> {
-    Ok(pem::certificates(file)?.first().and_then(end_of))
+    Ok(pem::certificates(file)?.iter().filter_map(end_of).min())
 }
 
 /// When a certificate expires, as the time since 1970. `None` if it has no valid end.

@@ -92,6 +92,10 @@ impl<T> Reloading<T> {
         self.lock().current.clone()
     }
 
+    pub(crate) fn complaint(&self) -> Option<String> {
+        self.lock().complaint.clone()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Loaded<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -41,11 +41,17 @@ impl Histogram {
     }
 
     pub fn note(&self, duration: Duration) {
+        self.note_many(duration, 1);
+    }
+
+    /// Counts the same duration several times.
+    #[inline]
+    pub fn note_many(&self, duration: Duration, count: u64) {
         let ns = as_ns(duration);
         let within = |range: &usize| ns <= self.first_bound_ns << range;
         let range = (0..self.ranges - 1).find(within).unwrap_or(self.ranges - 1);
-        self.counts[range].fetch_add(1, Ordering::Relaxed);
-        self.sum_ns.fetch_add(ns, Ordering::Relaxed);
+        self.counts[range].fetch_add(count, Ordering::Relaxed);
+        self.sum_ns.fetch_add(ns.saturating_mul(count), Ordering::Relaxed);
     }
 
     /// The durations that were recorded so far.

@@ -76,14 +76,18 @@ fn a_node_that_is_cut_off_does_what_each_level_promises() {
     for other in (0..3).filter(|other| *other != cut_off) {
         lab.must(&json!({ "do": "link", "between": [cut_off, other], "cut": true }));
     }
-    lab.wait_until("cut off", |shown| {
+    let is_as_declared = |shown: &Value| {
         let [balance, catalog, cart, visits] = results(shown, cut_off)[..] else { return false };
         let is_alone =
             balance == "refuses" && catalog.starts_with("reads only, ") && visits.starts_with("reads only");
         let others_work =
             (0..3).filter(|node| *node != cut_off).all(|node| results(shown, node)[0] == "reads and writes");
         is_alone && cart.starts_with("writes") && others_work
-    });
+    };
+    lab.wait_until("cut off", is_as_declared);
+    // Only after some seconds does the node know that it is cut off, and close connections.
+    std::thread::sleep(std::time::Duration::from_secs(12));
+    lab.wait_until("still cut off", is_as_declared);
     lab.must(&json!({ "do": "check" }));
     let shown = lab.wait_until("checked", |shown| shown["verdict"]["state"] != "running");
     assert_eq!(shown["verdict"]["state"], "good", "{shown}");

@@ -86,6 +86,7 @@ async fn teams_share_a_cluster() {
     check(&cluster, "root", "user add typo:pw --home shoop", false, "user typo was not added");
     owners_and_readers(&cluster);
     scripts(&cluster);
+    own_health(&cluster);
     quotas(&cluster);
     copy_redis_data(&cluster);
     copy_etcd_keys(&cluster).await;
@@ -344,4 +345,29 @@ fn audit(cluster: &Cluster) {
         "{log}"
     );
     assert!(!events.iter().any(|event| event["action"] == "Put" && event["outcome"] == "ok"), "only deletes");
+}
+
+/// A tenant sees its own keyspaces, errors and slow commands, on whichever node these are executed.
+fn own_health(cluster: &Cluster) {
+    for at in 0..3 {
+        let mut app = Redis::log_in(cluster, at, "app");
+        Redis::log_in(cluster, at, "root").check("CONFIG SET slowlog-log-slower-than 1000", "OK");
+        app.check("CLIENT SETNAME worker", "OK");
+        app.check("EVAL for~i=1,5e6~do~end~return~7 1 app/culprit", "7");
+        ["app/culprit", "worker"].into_iter().for_each(|part| app.check("SLOWLOG GET 1", part));
+        app.check("SLOWLOG GET -2", "ERR count");
+        assert!(
+            !format!("{:?}", Redis::log_in(cluster, at, "shop").reply("SLOWLOG GET -1")).contains("culprit")
+        );
+    }
+    let status = |user| {
+        let arguments = arguments(cluster, user, "status --json");
+        String::from_utf8(run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).stdout).unwrap()
+    };
+    assert!(["root", "app"].map(status).iter().all(|status| status.contains("app/culprit")));
+    let other = status("shop");
+    assert!(
+        other.contains("\"carts\"") && !other.contains("culprit") && !other.contains("\"name\": \"jobs\""),
+        "{other}"
+    );
 }

@@ -121,7 +121,7 @@ async fn connection(
     permit: Connection,
 ) {
     permit.holder.set_address(socket.address.ip());
-    let server = server.at(socket.address.ip());
+    let server = server.at(&socket.address);
     let socket = match socket.into_stream() {
         Ok(socket) => socket,
         Err(error) => return tracing::debug!(%error, "a connection was lost immediately"),

@@ -12,18 +12,21 @@
 //! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory CVE-2026-33413.
 
 use crate::access::{Principal, Proof, Right, rights, scope};
+use crate::blame::declare;
 use crate::call::{KEYSPACE, Rpc};
 use crate::counters::Method;
+use crate::exchange::Exchange;
 use crate::server::Server;
 use crate::{credentials, error};
 use http::HeaderMap;
 use http::request::Parts;
 use quorate_kv::{User, View};
+use quorate_node::RefusalCause;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use std::sync::Arc;
 use tonic::Status;
 
-/// Reads a call's metadata, and authenticates and admits its client. `principal` gets the client even if it is refused.
+/// Reads a call's metadata, and authenticates and admits its client. `exchange` gets the client even if it is refused.
 ///
 /// # Errors
 /// The status for the client, for example if it may not call `method`.
@@ -31,16 +34,21 @@ pub(crate) async fn authorize(
     server: Arc<Server>,
     method: Method,
     request: &Parts,
-    principal: &mut Principal,
+    exchange: &mut Exchange,
 ) -> Result<Rpc, Status> {
     // A thread that only serves reads may never be about to sleep.
     quorate_driver::help_if_overdue(std::time::Instant::now());
-    let mut call = Rpc::read(server, method, &request.headers, principal.clone())?;
+    let mut call = Rpc::read(server, method, &request.headers, exchange.principal.clone())?;
     let mut users = call.served.keyspace.local_view();
     if rights::of(method) != Right::Open {
-        *principal = authenticate(&call, method, request, &mut users).await?;
-        call.principal = principal.clone();
-        admit(&mut call, method, &request.headers, &users).await?;
+        exchange.principal = authenticate(&call, method, request, &mut users).await?;
+        call.principal = exchange.principal.clone();
+        let admitted = admit(&mut call, method, &request.headers, &users).await;
+        if call.principal.name().is_some() || !users.auth().is_enabled() {
+            exchange.keyspace = Some(call.keyspace().clone());
+            exchange.first_key = Some(call.first_key.clone());
+        }
+        admitted?;
     }
     call.read_level(&request.headers)?;
     call.await_leader().await?;
@@ -101,7 +109,7 @@ async fn admit(call: &mut Rpc, method: Method, headers: &HeaderMap, users: &View
         if call.server.handle.keyspace(name).is_none() {
             sync_catalog(call).await?;
         }
-        call.enter(name)?;
+        call.enter(name).map_err(|status| declare(RefusalCause::NoKeyspace, status))?;
     }
     Ok(())
 }
@@ -125,6 +133,6 @@ async fn home<'a>(call: &Rpc, user: &'a User) -> Result<&'a str, Status> {
     }
     find().ok_or_else(|| {
         let text = "this user has no home keyspace with etcd keys, or it was dropped: `quorate user show` shows the homes";
-        Status::failed_precondition(text)
+        declare(RefusalCause::NoKeyspace, Status::failed_precondition(text))
     })
 }

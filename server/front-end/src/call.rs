@@ -8,6 +8,7 @@
 
 use crate::access::{self, Principal, Proof, Right, rights};
 use crate::audit;
+use crate::blame::declare;
 use crate::budget::Permit;
 use crate::counters::Method;
 use crate::error;
@@ -33,8 +34,8 @@ use quorate_node::RefusalCause;
 use quorate_node::WriteResult;
 use quorate_node::declaration::{Data, Level};
 use quorate_proto::etcdserverpb::ResponseHeader;
-use quorate_types::{Lock, LogIndex, Revision, SessionId};
-use std::sync::Arc;
+use quorate_types::{Bytes, Lock, LogIndex, Revision, SessionId};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 pub(crate) const KEYSPACE: &str = "quorate-keyspace";
@@ -78,6 +79,7 @@ pub(crate) struct Rpc {
     numbered: Option<Numbered>,
     /// Records the steps of the call, if it is traced.
     steps: Option<Steps>,
+    pub(crate) first_key: Arc<OnceLock<Bytes>>,
 }
 
 /// The result of a write.
@@ -140,6 +142,7 @@ impl Rpc {
             session,
             numbered,
             steps: None,
+            first_key: Arc::default(),
         })
     }
 
@@ -174,7 +177,13 @@ impl Rpc {
         Ok(())
     }
 
-    fn keyspace(&self) -> &Keyspace {
+    /// Counts the request for this key. A slow request shows its first one.
+    pub(crate) fn count_key(&self, key: &Bytes) {
+        self.served.keyspace.count_key(key);
+        self.first_key.get_or_init(|| key.clone());
+    }
+
+    pub(crate) fn keyspace(&self) -> &Keyspace {
         self.redis_keyspace.as_ref().unwrap_or(&self.served.keyspace)
     }
 
@@ -193,7 +202,7 @@ impl Rpc {
         };
         let Err(quota) = admitted else { return Ok(()) };
         Box::pin(self.keyspace().pace_refusal(1)).await;
-        Err(Status::resource_exhausted(quota.to_string()))
+        Err(declare(RefusalCause::Quota, Status::resource_exhausted(quota.to_string())))
     }
 
     /// What the audit log says about this call.
@@ -216,7 +225,7 @@ impl Rpc {
             return Ok(());
         }
         let known = tokio::time::timeout(self.timeout(), self.served.leader_is_known()).await;
-        if known == Ok(true) { Ok(()) } else { Err(self.refused(RefusalCause::NoLeader, error::no_leader())) }
+        if known == Ok(true) { Ok(()) } else { Err(declare(RefusalCause::NoLeader, error::no_leader())) }
     }
 
     /// Adds tracing to the call.
@@ -412,7 +421,7 @@ impl Rpc {
         quorate_kv::validate(&command).map_err(error::refusal)?;
         self.permit_write(&command).await?;
         self.admit(&command, session).await?;
-        first_key(&command).into_iter().for_each(|key| self.served.keyspace.count_key(key));
+        first_key(&command).into_iter().for_each(|key| self.count_key(key));
         self.end_step("admit", start);
         let ceiling = self.served.keyspace.quota().ceiling(&self.served.keyspace.local_view());
         let envelope = Envelope { by: self.by(), session, ceiling, ..command.into() };
@@ -518,7 +527,7 @@ impl Rpc {
         {
             self.served.raise_once(alarm, self.options).await;
         }
-        Err(self.refused(cause, status))
+        Err(declare(cause, status))
     }
 
     /// Why this node does not accept a new write with this command, and the response for its client.
@@ -544,12 +553,6 @@ impl Rpc {
         let Err(refused) = self.served.keyspace.quota().admit(view, command) else { return Ok(None) };
         let cause = if refused == Refusal::NoSpace { RefusalCause::Quota } else { RefusalCause::NodeFailed };
         Ok(Some((cause, error::refusal(refused))))
-    }
-
-    /// Counts a call that this node refuses, although its client did nothing wrong.
-    fn refused(&self, cause: RefusalCause, status: Status) -> Status {
-        self.served.keyspace.count_refusals(cause, 1);
-        status
     }
 
     /// Waits until a disk that is almost full has space for a delete of this size. False after the call's timeout.

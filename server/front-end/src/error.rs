@@ -1,8 +1,10 @@
 //! etcd's codes and texts. Clients compare them character by character.
 
+use crate::blame::declare;
 use quorate_driver::{RequestFailure, TableError};
 use quorate_kv::{ReadError, Refusal};
 use quorate_membership::MemberRefusal;
+use quorate_node::RefusalCause;
 use quorate_types::Revision;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -31,10 +33,15 @@ pub fn refusal(refusal: Refusal) -> Status {
         Refusal::NeedsLargerBudget => return overloaded(),
         Refusal::Held => return failure(RequestFailure::Fenced, false),
         Refusal::Fenced => return failure(RequestFailure::ReadOnly, false),
-        Refusal::NoSpace => (Code::ResourceExhausted, "mvcc: database space exceeded"),
+        Refusal::NoSpace => {
+            return declare(
+                RefusalCause::Quota,
+                status(Code::ResourceExhausted, "mvcc: database space exceeded"),
+            );
+        }
         Refusal::TooManyAlarms => (Code::ResourceExhausted, "too many alarms are raised: disarm some first"),
         Refusal::Corrupt => (Code::DataLoss, "corrupt cluster"),
-        Refusal::Members(refusal) => return member_refusal(refusal),
+        Refusal::Members(refusal) => return declare(RefusalCause::Client, member_refusal(refusal)),
         Refusal::Compacted { .. } => (Code::OutOfRange, "mvcc: required revision has been compacted"),
         Refusal::FutureRevision => (Code::OutOfRange, "mvcc: required revision is a future revision"),
         Refusal::LeaseTtlTooLarge => (Code::OutOfRange, "too large lease TTL"),
@@ -94,6 +101,10 @@ pub(crate) fn response_not_kept(revision: Revision) -> Status {
 
 /// The status of a request without an outcome. `leader_changed`: while the request waited.
 pub fn failure(failure: RequestFailure, leader_changed: bool) -> Status {
+    declare(failure.into(), failure_status(failure, leader_changed))
+}
+
+fn failure_status(failure: RequestFailure, leader_changed: bool) -> Status {
     let (code, text) = match failure {
         RequestFailure::NoLeader | RequestFailure::TooFewReplicas => return no_leader(),
         // `quorate-client` recognizes this text, and tries another member.
@@ -144,7 +155,10 @@ pub fn read(error: &ReadError) -> Status {
 
 /// This node cannot read its data; another node may be able to.
 pub(crate) fn tables(source: &impl std::fmt::Display) -> Status {
-    status(Code::Unavailable, &format!("this member cannot read its data: {source}"))
+    declare(
+        RefusalCause::Internal,
+        status(Code::Unavailable, &format!("this member cannot read its data: {source}")),
+    )
 }
 
 /// With the free disk space, one delete may remove values of at most `limit_len_bytes`.

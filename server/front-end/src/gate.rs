@@ -17,21 +17,26 @@
 
 pub use crate::access::Right;
 use crate::access::{Principal, Proof, scope};
+use crate::blame;
 use crate::call::KEYSPACE;
 use crate::credentials::{self, LOGIN_REQUIRED};
 use crate::page::Page;
 use crate::server::Server;
+use crate::slow_log::{self, Ended};
 use axum::extract::Request;
 use axum::routing::{MethodRouter, get};
 use http::HeaderMap;
 use http::request::Parts;
-use quorate_driver::{AuditEvent, audit_name};
+use quorate_driver::{AuditEvent, CLIENT_SAMPLED_ONE_IN, Keyspace, audit_name};
+use quorate_health::Reader;
 use quorate_http::{ErrorCode, Route, Routes, json_error, method_not_allowed};
 use quorate_kv::{Need, User};
+use quorate_node::RefusalCause;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use std::fmt::Debug;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// An HTTP request before the gate. All connections share one router, so this is an extension of the request.
@@ -39,6 +44,8 @@ use tokio::sync::OnceCell;
 pub struct Arrival {
     server: Arc<Server>,
     principal: Arc<OnceCell<Principal>>,
+    /// The keyspace of a service, once the client is admitted to it.
+    keyspace: Arc<OnceLock<Keyspace>>,
 }
 
 /// The client of an HTTP request, which has the right for its route.
@@ -61,7 +68,7 @@ fn refusal(code: ErrorCode, text: &str) -> Page {
 impl Arrival {
     #[must_use]
     pub fn new(server: Arc<Server>) -> Arrival {
-        Arrival { server, principal: Arc::default() }
+        Arrival { server, principal: Arc::default(), keyspace: Arc::default() }
     }
 
     /// # Panics
@@ -98,6 +105,44 @@ impl Arrival {
         caller.check(right).map(|()| caller)
     }
 
+    pub(crate) fn enter(&self, keyspace: &Keyspace) {
+        self.keyspace.get_or_init(|| keyspace.clone());
+    }
+
+    /// Counts the response to a user. `took` is `None` if it may have waited on purpose. Redis commands are counted by
+    /// their session, so only unexpected errors count outside of services.
+    pub fn count(
+        &self,
+        command: &'static str,
+        method: &http::Method,
+        path: &str,
+        error: Option<ErrorCode>,
+        took: Option<Duration>,
+    ) {
+        let Some(principal) = self.principal.get() else { return };
+        let handle = &self.server.handle;
+        let failure = error.and_then(|code| Some((blame::of_http(code)?, code.title())));
+        let Some(keyspace) = self.keyspace.get() else {
+            if let Some((cause @ RefusalCause::Internal, title)) = failure {
+                handle.default_keyspace().count_errors(command, cause, 1, title);
+            }
+            return;
+        };
+        let requester = || principal.requester(&self.server.client_address, keyspace);
+        match failure {
+            Some((cause, title)) => keyspace.count_errors(command, cause, 1, title),
+            None if keyspace.count_successes(command, method.is_safe(), 1, took) => {
+                handle.meters().clients.add_requests(requester(), CLIENT_SAMPLED_ONE_IN);
+            }
+            None => {}
+        }
+        if let Some(took) = took.filter(|took| *took >= self.server.options.slow_call) {
+            let ended =
+                Ended { command, key: Some(path.as_bytes()), took, executed: Duration::ZERO, len_bytes: 0 };
+            slow_log::record(handle, requester(), &ended);
+        }
+    }
+
     /// As [`Principal::audit_event`].
     #[must_use]
     pub fn audit_event(&self, action: &str) -> AuditEvent {
@@ -114,10 +159,7 @@ impl Caller {
         let denied = |text| Err(refusal(ErrorCode::PermissionDenied, &format!("permission denied: {text}")));
         match right {
             Right::Open => Ok(()),
-            Right::Observer => {
-                Caller { server: self.server.clone(), principal: self.principal.clone().confirmed() }
-                    .check(Right::Operator)
-            }
+            Right::Observer => self.as_observer().check(Right::User),
             _ if !self.may(DEFAULT_KEYSPACE, &[Need::Anybody]) => {
                 Err(refusal(ErrorCode::Unauthenticated, LOGIN_REQUIRED))
             }
@@ -130,6 +172,12 @@ impl Caller {
             _ if !self.may(DEFAULT_KEYSPACE, right.needs()) => denied("the user may not use this keyspace"),
             _ => Ok(()),
         }
+    }
+
+    /// This client, also if no majority has confirmed its login. That is enough to see the status.
+    #[must_use]
+    pub fn as_observer(&self) -> Caller {
+        Caller { server: self.server.clone(), principal: self.principal.clone().confirmed() }
     }
 
     /// Completes with the refusal when it has lost a right.
@@ -166,6 +214,20 @@ impl Caller {
     pub fn is_tenant(&self) -> bool {
         let users = self.server.default_keyspace().keyspace.local_view();
         users.auth().is_enabled() && self.principal.user(users.auth()).is_none_or(User::is_tenant)
+    }
+
+    /// What it may see of the status of the cluster.
+    #[must_use]
+    pub fn reader(&self) -> Reader {
+        let observer = self.as_observer();
+        let user = observer.principal.name().map(str::to_owned);
+        if self.is_root() {
+            return Reader::Root;
+        } else if !observer.is_tenant() {
+            return Reader::Operator;
+        }
+        let names = self.server.handle.keyspaces().map(|keyspace| keyspace.name().to_owned());
+        Reader::Tenant { user, keyspaces: names.filter(|name| observer.may_see(name)).collect() }
     }
 
     /// Whether it may know of the keyspace with this name.

@@ -5,13 +5,12 @@
 
 use crate::access::Principal;
 use crate::call::KEYSPACE;
-use crate::gate::Caller;
+use crate::gate::{Arrival, Caller};
 use crate::redis::RedisSession;
 use crate::server::{Served, Server};
 use http::request::Parts;
 use quorate_http::{ErrorCode, Response, json_error};
 use quorate_kv::{AlarmKind, Need};
-use quorate_node::RefusalCause;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
 use quorate_types::Lock;
 use std::sync::Arc;
@@ -71,6 +70,7 @@ impl Home {
         let text = "sagas, idempotency keys, rate limits and locks need a keyspace with etcd keys: \
                     `quorate user show` lists the homes of a user, and `quorate keyspace list` the keyspaces";
         let served = find().ok_or_else(|| json_error(ErrorCode::KeyspaceNotFound, text))?;
+        request.extensions.get().into_iter().for_each(|arrival: &Arrival| arrival.enter(&served.keyspace));
         let admitted = served.keyspace.admit(&mut server.connection.permits.hold(), 1);
         if let Err(quota) = admitted {
             Box::pin(served.keyspace.pace_refusal(1)).await;
@@ -106,7 +106,6 @@ impl Home {
         if !is_full {
             return Ok(());
         }
-        keyspace.count_refusals(RefusalCause::Quota, 1);
         let text = format!(
             "the keyspace {} is almost full, and nothing was done: delete keys, keep records for a shorter time, or \
              raise its quota",

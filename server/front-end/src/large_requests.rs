@@ -5,6 +5,7 @@
 //! that needs more is measured on a separate thread, waits for that much of the budget for large reads, and runs again.
 //! **Invariant.** A reservation is returned only when the work for it has ended, even if the client has left.
 
+use crate::blame::declare;
 use crate::budget::{Budget, Permit, UNKNOWN_LEN_BYTES};
 use crate::error;
 use crate::grpc::Status;
@@ -79,11 +80,10 @@ impl MemoryWaiter<'_> {
         tokio::time::timeout(self.timeout, permit).await.map_err(|_| {
             // A shorter deadline is the client's choice.
             let is_refusal = self.timeout >= Duration::from_secs(1);
-            self.server
-                .default_keyspace()
-                .keyspace
-                .count_refusals(RefusalCause::Overloaded, is_refusal.into());
-            error::overloaded()
+            declare(
+                if is_refusal { RefusalCause::Overloaded } else { RefusalCause::Client },
+                error::overloaded(),
+            )
         })
     }
 

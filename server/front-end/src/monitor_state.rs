@@ -1,8 +1,9 @@
 //! What the ports of a node share of its monitor.
 
-use quorate_health::{Finding, Health, NodeStatus, Tracker};
+use quorate_health::{Finding, Health, NodeStatus, Reader, Tracker, assess};
 use quorate_types::Lock;
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 
@@ -15,6 +16,10 @@ pub struct Monitor {
     pub collected: tokio::sync::Mutex<Option<Arc<Collected>>>,
     /// Finding this out can take long, because it resolves names.
     pub is_exposed: OnceLock<bool>,
+    /// Whether the node has once had the data of all its shards since its start.
+    pub has_caught_up: AtomicBool,
+    /// What the program that runs the node has last found in its files.
+    pub start_obstacles: Mutex<Vec<String>>,
 }
 
 /// The state of the cluster at one moment.
@@ -24,6 +29,29 @@ pub struct Collected {
     /// Of the other members that have responded.
     pub others: Vec<NodeStatus>,
     pub health: Health,
+}
+
+impl Collected {
+    /// What this reader may see of it.
+    #[must_use]
+    pub fn view(self: &Arc<Self>, reader: &Reader) -> Arc<Collected> {
+        if *reader == Reader::Root {
+            return self.clone();
+        }
+        Collected::new(
+            self.at,
+            reader.view(&self.own),
+            self.others.iter().map(|status| reader.view(status)).collect(),
+        )
+    }
+
+    #[must_use]
+    pub fn new(at: Instant, own: NodeStatus, mut others: Vec<NodeStatus>) -> Arc<Collected> {
+        others.push(own);
+        let health = assess(&others, &[]);
+        let own = others.pop().expect("it was added");
+        Arc::new(Collected { at, own, others, health })
+    }
 }
 
 impl fmt::Debug for Monitor {

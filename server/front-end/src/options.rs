@@ -5,7 +5,7 @@ use crate::connections::Connections;
 use crate::counters::Counters;
 use crate::monitor_state::Monitor;
 use crate::sagas::Sagas;
-use crate::slow_log::SLOW_CALL;
+use quorate_driver::SLOW_CALL;
 use quorate_redis_server::Memory;
 use quorate_tls::Acceptor;
 use std::sync::Arc;

@@ -1,6 +1,8 @@
 //! The overview of the cluster, which all readers share.
 
+use quorate_health::Reader;
 use quorate_types::Bytes;
+use std::collections::BTreeMap;
 use std::time::Instant;
 use tokio::sync::Mutex;
 
@@ -8,10 +10,9 @@ use tokio::sync::Mutex;
 #[derive(Default)]
 pub struct Overviews(pub Mutex<Option<EncodedOverview>>);
 
-/// JSON in one line. Only root sees the names of keys.
+/// JSON in one line.
 pub struct EncodedOverview {
     /// When its statuses were collected.
     pub at: Instant,
-    pub for_root: Bytes,
-    pub for_others: Bytes,
+    pub by_reader: BTreeMap<Reader, Bytes>,
 }

@@ -4,7 +4,8 @@ use crate::access::Principal;
 use crate::admission::authorize;
 use crate::budget::SHORT_LEN_BYTES;
 use crate::client::Open;
-use crate::{credentials, gate};
+use crate::exchange::Exchange;
+use crate::gate;
 use quorate_redis_server::Charge;
 
 use crate::call::Rpc;
@@ -85,14 +86,14 @@ async fn exchange(
         .within(server.inbox())
         .encoded(&parts.headers);
     let mut len_bytes = 0;
-    let own = server.clone();
-    let mut principal = credentials::stranger(&server);
+    let mut exchange = Exchange::new(server.clone(), method, started);
     let outcome = {
         // Pinned in place, because moving it is expensive.
         let outcome = pin!(async {
             let begun = steps.as_ref().map(|steps| (steps, Instant::now()));
             // This comes first, so that unauthorized requests use no memory or time.
-            let mut call = authorize(server.clone(), method, &parts, &mut principal).await?;
+            let mut call = authorize(server.clone(), method, &parts, &mut exchange).await?;
+            exchange.waits_since = None;
             let bytes = messages.only().await?;
             if messages.has_waited() {
                 // The permissions may have changed.
@@ -100,6 +101,7 @@ async fn exchange(
             }
             len_bytes = bytes.len();
             let _charge = charge_message(&server, len_bytes)?;
+            exchange.waits_since = Some(if messages.has_waited() { Instant::now() } else { started });
             call.request_len_bytes = len_bytes;
             server.counters.received(messages.received_len_bytes());
             if let Some((steps, start)) = begun {
@@ -113,23 +115,20 @@ async fn exchange(
         });
         outcome.await
     };
-    let response_len_bytes = outcome.as_ref().map_or(0, |reply| reply.frame.len());
-    // The others wait for their turn, which says nothing about the node.
-    if !matches!(method, Method::Lock | Method::Campaign) {
-        own.slow.call_ended(&own.handle, method.path(), started.elapsed(), len_bytes + response_len_bytes);
-    }
     match outcome {
         Ok(Reply { frame, session, write_session, permit }) => {
+            exchange.succeeded(len_bytes + frame.len());
             handled.sent(frame.len());
             handled.with(Code::Ok);
-            let permit = permit.unwrap_or_else(|| own.responses.charge(own.client_id(), 1));
-            let frame = permit.hold(frame, &own.connection);
+            let permit = permit.unwrap_or_else(|| server.responses.charge(server.client_id(), 1));
+            let frame = permit.hold(frame, &server.connection);
             let body = Body::Unary { frame: Some(frame), trailers: Some(ok_trailers()) };
             with_write_session(respond(body, session), write_session)
         }
         Err(status) => {
+            exchange.failed(&status);
             handled.with(status.code());
-            audit_denial(&own, &principal, method, &parts, &status);
+            audit_denial(&server, &exchange.principal, method, &parts, &status);
             refuse(&status)
         }
     }
@@ -148,7 +147,8 @@ fn charged(server: &Server, open: Option<Open>, request: &Request<Incoming>) -> 
 
 /// A long message has a part of a budget. A short one may have been much shorter before it was unpacked.
 fn charge_message(server: &Server, len_bytes: usize) -> Result<Option<Charge>, Status> {
-    let charge = || server.connection.holder.try_charge(2 * len_bytes).ok_or_else(error::overloaded);
+    let refusal = || crate::blame::declare(quorate_node::RefusalCause::Quota, error::overloaded());
+    let charge = || server.connection.holder.try_charge(2 * len_bytes).ok_or_else(refusal);
     (FREE_LEN_BYTES..=SHORT_LEN_BYTES).contains(&len_bytes).then(charge).transpose()
 }
 
@@ -161,7 +161,11 @@ fn audit_denial(server: &Server, principal: &Principal, method: Method, request:
         server.handle.audit().record(AuditKind::Refusal, || AuditEvent {
             outcome: status.message().to_owned(),
             keyspace: gate::named_keyspace(&request.headers),
-            targets: std::error::Error::source(status).map(ToString::to_string).into_iter().collect(),
+            targets: std::error::Error::source(status)
+                .and_then(|source| source.downcast_ref())
+                .map(crate::audit::DeniedKey::to_string)
+                .into_iter()
+                .collect(),
             ..principal.audit_event(method.name())
         });
     }
@@ -211,16 +215,23 @@ where
     let messages = Messages::new(body, server.message_len_max_bytes(method))
         .within(server.inbox())
         .encoded(&parts.headers);
-    let mut principal = credentials::stranger(&server);
+    let mut exchange = Exchange::new(server.clone(), method, Instant::now());
     let response = async {
-        let call = authorize(server.clone(), method, &parts, &mut principal).await?;
+        let call = authorize(server.clone(), method, &parts, &mut exchange).await?;
+        // The handler may wait for the first message. A stream has no duration.
+        exchange.waits_since = None;
         handler(call, messages).await
     };
     match response.await {
-        Ok(streamed) => respond(streamed.into_body(handled), None),
+        Ok(streamed) => {
+            let handled = handled.within(exchange.keyspace.clone());
+            exchange.succeeded(0);
+            respond(streamed.into_body(handled), None)
+        }
         Err(status) => {
+            exchange.failed(&status);
             handled.with(status.code());
-            audit_denial(&server, &principal, method, &parts, &status);
+            audit_denial(&server, &exchange.principal, method, &parts, &status);
             refuse(&status)
         }
     }

@@ -16,7 +16,6 @@ use crate::passwords::{Claim, Passwords};
 use crate::record_store::NodeRecordStore;
 use crate::redis::RedisStore;
 use crate::renewals::Renewals;
-use crate::slow_log::SlowLog;
 use crate::tls::PeerIdentity;
 use http::HeaderMap;
 use quorate_archive::driver::{Bucket, Settings};
@@ -26,6 +25,7 @@ use quorate_membership::ClusterVersion;
 use quorate_node::ShardStatus;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
 use quorate_redis_server::{Charge, Owner, run_fairly};
+use quorate_tls::ClientAddress;
 use quorate_types::{Lock, LogIndex, Term};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -60,7 +60,6 @@ pub struct Server {
     pub records: Budget,
     /// Memory for writes in progress.
     pub writes: Budget,
-    pub(crate) slow: Arc<SlowLog>,
     /// The client. Before there is a connection, this is a placeholder.
     pub client: Arc<Client>,
     clients: Arc<Clients>,
@@ -68,6 +67,8 @@ pub struct Server {
     pub connection: Arc<Connection>,
     /// The client's address.
     pub address: IpAddr,
+    /// The same with its port.
+    pub(crate) client_address: Option<ClientAddress>,
     pub tokens: Arc<Tokens>,
     pub(crate) passwords: Arc<Passwords>,
     /// A permit for each concurrent backup.
@@ -133,7 +134,7 @@ impl Server {
         let snapshots = Arc::new(Semaphore::new(SNAPSHOTS_MAX));
         let stopping = watch::Sender::new(false);
         let counters = options.counters.clone();
-        let slow = Arc::new(SlowLog::new(options.slow_call));
+        handle.meters().clients.set_slow_call(options.slow_call);
         let clients = Arc::new(Clients::new(&options));
         let address = Ipv4Addr::UNSPECIFIED.into();
         let client = clients.of(&PeerIdentity(None), address);
@@ -153,7 +154,7 @@ impl Server {
             decoded,
             records,
             writes,
-            slow,
+            client_address: None,
             client,
             clients,
             connection: Arc::new(Connection::none()),
@@ -172,8 +173,8 @@ impl Server {
     }
 
     /// This server for a connection from an address.
-    pub fn at(&self, address: IpAddr) -> Arc<Self> {
-        Arc::new(Server { address, ..self.clone() })
+    pub fn at(&self, address: &ClientAddress) -> Arc<Self> {
+        Arc::new(Server { address: address.ip(), client_address: Some(address.clone()), ..self.clone() })
     }
 
     /// This server for the client of a new connection.

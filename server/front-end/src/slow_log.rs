@@ -1,48 +1,48 @@
-//! Rate-limited warnings about slow calls and clients, with the likely cause.
+//! Records slow requests with their likely cause, and warns about them at a bounded rate.
 
-use quorate_driver::{Evidence, Handle, SlowRequest};
-use schemars::JsonSchema;
-use serde::Serialize;
-use serde_json::json;
+use quorate_driver::{Cause, Evidence, Handle, Requester, SlowRequest, audit_name};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
-/// By default, a call that takes longer is slow.
-pub(crate) const SLOW_CALL: Duration = Duration::from_millis(300);
 /// A client that takes longer to read a message of its watch stream is slow.
 pub(crate) const SLOW_READER: Duration = Duration::from_secs(1);
 /// Minimum time between two warnings of the same kind. The next one contains the number of suppressed ones.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// All warnings of a port.
-pub(crate) struct SlowLog {
-    /// Calls that take longer are slow.
-    slow_call: Duration,
-    calls: Limit,
-    readers: Limit,
+/// For requests that have waited, requests that were slow themselves, and readers. A process has one log.
+static WAITS: LazyLock<Limit> = LazyLock::new(|| Limit::new(Instant::now()));
+static EXECUTIONS: LazyLock<Limit> = LazyLock::new(|| Limit::new(Instant::now()));
+static READERS: LazyLock<Limit> = LazyLock::new(|| Limit::new(Instant::now()));
+
+/// The fields are those of [`SlowRequest`].
+pub(crate) struct Ended<'a> {
+    pub command: &'static str,
+    pub key: Option<&'a [u8]>,
+    pub took: Duration,
+    pub executed: Duration,
+    pub len_bytes: usize,
 }
 
-impl SlowLog {
-    pub fn new(slow_call: Duration) -> Self {
-        let start = Instant::now();
-        SlowLog { slow_call, calls: Limit::new(start), readers: Limit::new(start) }
-    }
-
-    /// Logs a warning if a call of this gRPC method or Redis command was slow. `len_bytes` is the length of request and
-    /// response together.
-    pub(crate) fn call_ended(&self, handle: &Handle, method: &'static str, took: Duration, len_bytes: usize) {
-        if took < self.slow_call {
-            return;
-        }
-        let Some(suppressed) = self.calls.take() else { return };
-        let evidence = handle.meters().pressure.evidence();
-        let Evidence { log_sync, executor_queue, apply_queue, apply, run_queue, round_trip } = evidence;
-        let cause = evidence.cause(took, len_bytes);
-        let at = SystemTime::now();
-        handle.meters().slow_requests.add(SlowRequest { at, method, took, cause, len_bytes });
+#[cold]
+pub(crate) fn record(handle: &Handle, requester: Requester, ended: &Ended<'_>) {
+    let Ended { command, key, took, executed, len_bytes } = *ended;
+    let meters = handle.meters();
+    let evidence = meters.pressure.evidence();
+    let Evidence { log_sync, executor_queue, apply_queue, apply, run_queue, round_trip } = evidence;
+    let is_late = took >= meters.clients.slow_call();
+    let is_own = !is_late || executed > took / 4;
+    let cause = if is_own { Cause::Execution } else { evidence.cause(took, len_bytes) };
+    let limit = if is_own { &EXECUTIONS } else { &WAITS };
+    // The log has no keys, because more people read it.
+    if is_late && let Some(suppressed) = limit.take() {
         tracing::warn!(
-            method,
+            method = command,
+            keyspace = requester.keyspace,
+            user = requester.user,
+            client = requester.address,
             took_ms = millis(took),
+            executed_ms = millis(executed),
             cause = cause.name(),
             log_sync_ms = millis(log_sync),
             round_trip_ms = millis(round_trip),
@@ -55,48 +55,32 @@ impl SlowLog {
             "slow call; the other fields are the longest waits of the last seconds"
         );
     }
+    let key = key.map(audit_name);
+    meters.clients.add_slow(SlowRequest {
+        unix_ms: handle.unix_ms(),
+        requester,
+        command,
+        key,
+        took,
+        executed,
+        cause,
+        len_bytes,
+    });
+}
 
-    /// Logs a warning if the client was slow to read a stream's message.
-    pub(crate) fn message_taken(&self, took: Duration, len_bytes: usize) {
-        if took < SLOW_READER {
-            return;
-        }
-        if let Some(suppressed) = self.readers.take() {
-            let took_ms = millis(took);
-            tracing::warn!(took_ms, cause = "client", len_bytes, suppressed, "a watch client reads slowly");
-        }
+/// Logs a warning if the client was slow to read a stream's message.
+pub(crate) fn message_taken(took: Duration, len_bytes: usize) {
+    if took >= SLOW_READER
+        && let Some(suppressed) = READERS.take()
+    {
+        tracing::warn!(
+            took_ms = millis(took),
+            cause = "client",
+            len_bytes,
+            suppressed,
+            "a watch client reads slowly"
+        );
     }
-}
-
-/// The newest first.
-#[derive(Serialize, JsonSchema)]
-#[schemars(inline)]
-pub struct SlowRequests {
-    requests: Vec<SlowRequestInfo>,
-}
-
-#[derive(Serialize, JsonSchema)]
-#[schemars(rename = "SlowRequest")]
-struct SlowRequestInfo {
-    /// A Unix time in seconds.
-    at: u64,
-    method: &'static str,
-    took_ms: u64,
-    cause: &'static str,
-    len_bytes: usize,
-}
-
-/// The last slow requests of all ports as JSON, the newest first.
-pub fn recent_json(handle: &Handle) -> String {
-    let request = |request: SlowRequest| SlowRequestInfo {
-        at: request.at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
-        method: request.method,
-        took_ms: millis(request.took),
-        cause: request.cause.name(),
-        len_bytes: request.len_bytes,
-    };
-    let requests = handle.meters().slow_requests.recent().into_iter().map(request).collect();
-    json!(SlowRequests { requests }).to_string()
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -26,7 +26,36 @@ pub fn assess(statuses: &[NodeStatus], unreached: &[Unreached]) -> Health {
     findings.shared_sort_by_key(|finding| (Reverse(finding.severity), finding.kind));
     let nodes = cluster.members.values().map(|member| of_node(member, &keyspaces, &findings)).collect();
     let keyspaces = keyspaces.iter().map(|keyspace| of_keyspace(&cluster, keyspace, &findings)).collect();
-    summarized(cluster.unix_s, findings, nodes, keyspaces)
+    Health {
+        events: crate::events::merged(&cluster),
+        ..summarized(cluster.unix_s, nested(&cluster, findings), nodes, keyspaces)
+    }
+}
+
+/// Moves what follows from missing nodes below their finding. `findings` has causes before their consequences.
+fn nested(cluster: &Cluster<'_>, findings: Vec<Finding>) -> Vec<Finding> {
+    let mut roots: Vec<Finding> = Vec::new();
+    for finding in findings {
+        let causes = |root: &&mut Finding| {
+            if cluster.statuses.len() == 1 && (root.kind, finding.kind) == (Kind::NodeDown, Kind::NodeCutOff)
+            {
+                // The only node that reports cannot tell these apart.
+                return true;
+            }
+            let is_alone = root.kind == Kind::NodeCutOff && cluster.statuses.len() == 1;
+            let stops = |name: &String| is_alone || root.kind == Kind::NodeDown && root.is_noticed_in(name);
+            let lacks_nodes = matches!(finding.kind, Kind::NoLeader | Kind::TooFewReplicas)
+                && finding.severity == Severity::Critical;
+            root.severity == Severity::Critical
+                && lacks_nodes
+                && finding.subject.keyspace.as_ref().is_some_and(stops)
+        };
+        match roots.iter_mut().find(causes) {
+            Some(root) => root.effects.push(finding),
+            None => roots.push(finding),
+        }
+    }
+    roots
 }
 
 /// When the first node saw a finding by itself.
@@ -60,7 +89,7 @@ fn summarized(
         [first, ..] => format!("{} There are {}.", said(first), counted(problems.len() - 1, "more problem")),
     };
     let severity = problems.first().map(|finding| finding.severity);
-    Health { unix_s, severity, summary, findings, nodes, keyspaces }
+    Health { unix_s, severity, summary, findings, nodes, keyspaces, events: Vec::new() }
 }
 
 fn of_node(member: &Member<'_>, keyspaces: &[Keyspace<'_>], findings: &[Finding]) -> NodeHealth {
@@ -93,7 +122,7 @@ fn of_keyspace(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
         name: keyspace.name.to_owned(),
         level: keyspace.declaration.level,
         severity,
-        summary: impact(&refusing),
+        summary: impact(&refusing).unwrap_or_else(|| seen(keyspace).to_owned()),
         tolerance: tolerance(cluster, keyspace),
         restorable: rules::restorable(cluster, keyspace),
         keys: shards.iter().map(|shard| shard.keys).sum(),
@@ -108,12 +137,26 @@ fn of_keyspace(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
 }
 
 /// What clients get. The last finding is the consequence, which describes that best.
-fn impact(refusing: &[&Finding]) -> String {
-    let Some((last, others)) = refusing.split_last() else { return "Reads and writes succeed.".to_owned() };
+fn impact(refusing: &[&Finding]) -> Option<String> {
+    let (last, others) = refusing.split_last()?;
     let alike = others.iter().filter(|other| other.kind == last.kind && other.impact != last.impact);
-    match list(alike.filter_map(|other| other.subject.node.as_ref())) {
+    Some(match list(alike.filter_map(|other| other.subject.node.as_ref())) {
         nodes if nodes.is_empty() => last.impact.clone(),
         nodes => format!("{} The same holds for {nodes}.", last.impact),
+    })
+}
+
+/// What clients have got without errors. It claims nothing about requests that nobody has sent.
+fn seen(keyspace: &Keyspace<'_>) -> &'static str {
+    let has_reads = keyspace.reports.iter().any(|(_, report)| report.reads > 0);
+    let has_writes = keyspace.reports.iter().any(|(_, report)| report.writes > 0);
+    match (has_reads, has_writes) {
+        (true, _) if keyspace.declaration.read_only => "Reads succeed. It is read-only.",
+        _ if keyspace.declaration.read_only => "No recent reads. It is read-only.",
+        (true, true) => "Reads and writes succeed.",
+        (true, false) => "Reads succeed. No recent writes.",
+        (false, true) => "Writes succeed. No recent reads.",
+        (false, false) => "No recent requests.",
     }
 }
 

@@ -29,11 +29,13 @@ quorate_types::named! {
         NodeDown = "node-down",
         NodeRestarting = "node-restarting",
         NodeFailed = "node-failed",
+        NodeCrashes = "node-crashes",
         NodeCutOff = "node-cut-off",
         ClientPortUnreachable = "client-port-unreachable",
         MemberNeverStarted = "member-never-started",
         MemberReplaced = "member-replaced",
         LinkBroken = "link-broken",
+        LinkLossy = "link-lossy",
         DiskAlmostFull = "disk-almost-full",
         DiskFull = "disk-full",
         DiskSlow = "disk-slow",
@@ -47,6 +49,7 @@ quorate_types::named! {
         ReplicaDiffers = "replica-differs",
         MemberLags = "member-lags",
         MemberCatchingUp = "member-catching-up",
+        FrequentElections = "frequent-elections",
         NoLeader = "no-leader",
         TooFewReplicas = "too-few-replicas",
         RepairWithheld = "repair-withheld",
@@ -64,9 +67,12 @@ quorate_types::named! {
         SagasLate = "sagas-late",
         SagasNeedOperator = "sagas-need-operator",
         TimersLate = "timers-late",
+        NextStartFails = "next-start-fails",
         CertificateExpires = "certificate-expires",
+        CertificateWrong = "certificate-wrong",
         ClockWrong = "clock-wrong",
         VersionsDiffer = "versions-differ",
+        SettingsDiffer = "settings-differ",
         AccessControlOff = "access-control-off",
         OpenFiles = "open-files",
         TooManyConnections = "too-many-connections",
@@ -75,6 +81,7 @@ quorate_types::named! {
         BackupForked = "backup-forked",
         BackupGap = "backup-gap",
         RequestsFail = "requests-fail",
+        ClientErrors = "client-errors",
     }
 }
 
@@ -110,6 +117,8 @@ pub struct Finding {
     pub fix: String,
     /// Its section in the manual, such as `operating/health.md#disk-full`.
     pub guide: String,
+    /// The findings that it causes. They end with it, and raise no alerts of their own.
+    pub effects: Vec<Finding>,
 }
 
 impl Subject {
@@ -130,6 +139,7 @@ impl Finding {
             problem,
             since_unix_s: None,
             key: None,
+            effects: Vec::new(),
             affects: Vec::new(),
             impact: String::new(),
             fix: String::new(),

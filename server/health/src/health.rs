@@ -1,7 +1,7 @@
 //! The state of a whole cluster, as every tool shows it.
 
 use crate::finding::{Finding, Severity};
-use crate::status::Restorable;
+use crate::status::{Event, Restorable};
 use quorate_node::declaration::Level;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,12 +22,14 @@ pub struct Health {
     pub nodes: Vec<NodeHealth>,
     /// Sorted by name.
     pub keyspaces: Vec<KeyspaceHealth>,
+    /// The starts, elections, findings and jobs of the last day, newest first.
+    pub events: Vec<Event>,
 }
 
 impl Health {
-    /// Removes the names of keys, which only root may see.
-    pub fn hide_keys(&mut self) {
-        self.findings.iter_mut().for_each(|finding| finding.key = None);
+    /// The findings, each followed by its effects.
+    pub fn with_effects(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().flat_map(|finding| std::iter::once(finding).chain(&finding.effects))
     }
 }
 

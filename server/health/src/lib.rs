@@ -13,9 +13,13 @@
 
 mod assess;
 mod cluster;
+mod events;
 mod finding;
 mod health;
 mod keyspace;
+mod last_minute;
+mod reader;
+mod readiness;
 mod rules;
 pub mod status;
 #[cfg(test)]
@@ -26,7 +30,10 @@ mod tracker;
 
 pub use assess::assess;
 pub use cluster::Unreached;
+pub use events::EVENTS_KEPT_S;
 pub use finding::{Finding, Kind, Severity, Subject};
 pub use health::{Health, KeyspaceHealth, NodeHealth, NodeState, ShardHealth, Tolerance};
+pub use reader::Reader;
+pub use readiness::lagging_shards;
 pub use status::NodeStatus;
 pub use tracker::{Change, Counters, KeyspaceCounters, Tracker};

@@ -8,6 +8,7 @@ pub use quorate_node::RefusalCause;
 use quorate_node::declaration::{Keyspace, Level};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The body of `GET /v1/status`.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
@@ -60,6 +61,86 @@ pub struct NodeStatus {
     pub backup: Option<BackupStatus>,
     /// The findings that follow from this status alone.
     pub onsets: Vec<Onset>,
+    /// What would make its next start fail.
+    pub start_obstacles: Vec<String>,
+    /// The settings that should be the same on all nodes, by their flags.
+    pub settings: BTreeMap<String, String>,
+    /// The share of the recent TCP segments of its machine that were sent again, in thousandths.
+    pub retransmitted_permille: u64,
+    /// Of the last day.
+    pub events: Vec<Event>,
+    /// The newest ones of its clients.
+    pub slow_requests: Vec<SlowRequest>,
+    /// Estimated from samples of the recent requests.
+    pub busiest_clients: Vec<ClientLoad>,
+}
+
+/// A request that took long.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SlowRequest {
+    pub unix_s: u64,
+    /// The gRPC method, the Redis command, or the HTTP service.
+    pub command: String,
+    /// Its first key, shortened. Only root and the tenant that has sent it see it.
+    pub key: Option<String>,
+    #[serde(flatten)]
+    pub client: ClientName,
+    pub took_us: u64,
+    /// The part of that in which shards have executed a Redis request. The rest was waiting.
+    pub executed_us: u64,
+    /// Where the time went: `execution`, `disk`, `network`, `CPU`, `client` or `elsewhere`.
+    pub cause: String,
+    pub len_bytes: u64,
+}
+
+/// A client in a keyspace.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ClientName {
+    pub address: String,
+    /// `null` while access control is disabled.
+    pub user: Option<String>,
+    pub keyspace: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ClientLoad {
+    #[serde(flatten)]
+    pub client: ClientName,
+    pub requests_per_s: u64,
+}
+
+/// Something that has happened in a cluster.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ClusterEvent")]
+pub struct Event {
+    pub unix_s: u64,
+    pub kind: EventKind,
+    /// The same for all nodes that see this event.
+    pub topic: String,
+    /// One sentence.
+    pub text: String,
+    /// The keyspaces that it is about, if it is not about a node.
+    pub keyspaces: Vec<String>,
+}
+
+quorate_types::named! {
+    /// What has happened.
+    #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
+    #[serde(rename_all = "lowercase")]
+    #[schemars(rename = "ClusterEventKind")]
+    pub enum EventKind (name) {
+        Start = "start",
+        /// A start after a run that did not shut down cleanly.
+        Crash = "crash",
+        Election = "election",
+        /// A finding above a note has begun.
+        Problem = "problem",
+        Resolved = "resolved",
+        Job = "job",
+    }
 }
 
 /// A running job.
@@ -82,12 +163,6 @@ pub struct JobStatus {
 }
 
 impl NodeStatus {
-    /// Removes the names of keys, which only root may see.
-    pub fn hide_keys(&mut self) {
-        let busiest = self.keyspaces.iter_mut().filter_map(|keyspace| keyspace.busiest_key.as_mut());
-        busiest.for_each(|busiest| busiest.key = None);
-    }
-
     #[must_use]
     pub fn keyspace(&self, name: &str) -> Option<&KeyspaceStatus> {
         self.keyspaces.iter().find(|keyspace| keyspace.name == name)
@@ -147,6 +222,8 @@ pub struct MemberStatus {
     /// The time since it announced a clean shutdown, unless it has been back for some seconds.
     pub shut_down_ms: Option<u64>,
     pub round_trip_us: Option<u64>,
+    /// In how many of the last 60 seconds the round trip was much longer than usual.
+    pub late_round_trips: u64,
     /// Compared with the clocks of most members.
     pub clock_ahead_ms: Option<i64>,
 }
@@ -182,6 +259,11 @@ pub struct KeyspaceStatus {
     pub refusals: Vec<RefusalStatus>,
     /// The key that this node's clients have used most recently, estimated from samples.
     pub busiest_key: Option<KeyLoad>,
+    /// The recent successful requests of this node's clients.
+    pub reads: u64,
+    pub writes: u64,
+    /// The most elections in one shard in the last minute, without those around restarts.
+    pub elections: u64,
 }
 
 impl KeyspaceStatus {
@@ -201,6 +283,9 @@ impl KeyspaceStatus {
             split: None,
             refusals: Vec::new(),
             busiest_key: None,
+            reads: 0,
+            writes: 0,
+            elections: 0,
         }
     }
 }
@@ -336,11 +421,13 @@ pub struct RefusalStatus {
     pub requests: u64,
     /// The number of seconds in which there were any.
     pub seconds: u64,
+    /// One of the errors, without keys and values.
+    pub error: String,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct KeyLoad {
-    /// With escapes, and shortened if it is long. `None` if it is [hidden](NodeStatus::hide_keys).
+    /// With escapes, and shortened if it is long. `None` if the [reader](crate::Reader) may not see it.
     pub key: Option<String>,
     pub shard: u32,
     pub requests_per_s: u64,
@@ -408,6 +495,8 @@ pub struct CertificateStatus {
     /// `clients` or `peers`.
     pub port: String,
     pub expires_unix_s: u64,
+    /// The hosts in the client URLs of the node, if it is valid for none of them.
+    pub missing_hosts: Vec<String>,
 }
 
 /// The sagas of a keyspace that this node drives.

@@ -4,9 +4,14 @@
 
 use crate::assess::assess;
 use crate::cluster::{DOWN_MS, STARTING_MS, is_cut_off};
+use crate::events;
 use crate::finding::{Finding, Kind, Severity};
-use crate::status::{KeyLoad, KeyspaceStatus, NodeStatus, Onset, RefusalCause, RefusalStatus};
-use quorate_types::CollectMap;
+use crate::last_minute::LastMinute;
+use crate::status::{
+    ClientLoad, ClientName, Event, EventKind, KeyLoad, KeyspaceStatus, NodeStatus, Onset, RefusalCause,
+    RefusalStatus,
+};
+use quorate_types::{CollectMap, SharedSort};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 
@@ -14,6 +19,9 @@ use std::mem::take;
 const RECENT_MS: u64 = 10_000;
 /// The age of [`earlier_index`](crate::status::ReplicaStatus::earlier_index).
 const EARLIER_MS: u64 = 8_000;
+const BUSIEST_CLIENTS_MAX: usize = 100;
+/// Fewer segments give no meaningful share.
+const SEGMENTS_MIN: u64 = 200;
 
 /// What a node has counted.
 #[derive(Clone, Default, Debug)]
@@ -25,6 +33,11 @@ pub struct Counters {
     pub backups: u64,
     /// In the order of [`NodeStatus::keyspaces`].
     pub keyspaces: Vec<KeyspaceCounters>,
+    /// The requests of each client since the last observation.
+    pub clients: Vec<(ClientName, u64)>,
+    /// The TCP segments that the machine has sent, and those that it has sent again.
+    pub segments: u64,
+    pub retransmitted: u64,
 }
 
 #[derive(Clone, Default, Debug)]
@@ -32,7 +45,10 @@ pub struct KeyspaceCounters {
     /// For each shard, since the start.
     pub requests: Vec<u64>,
     /// Since the last observation.
-    pub refusals: BTreeMap<RefusalCause, u64>,
+    pub refusals: BTreeMap<RefusalCause, (u64, String)>,
+    /// Successful requests since the last observation.
+    pub reads: u64,
+    pub writes: u64,
     /// The shards and keys of a random part of the requests since the last observation.
     pub sampled_keys: Vec<(u32, String)>,
 }
@@ -63,6 +79,9 @@ pub struct Tracker {
     absences: BTreeMap<String, u64>,
     /// Each one has a start.
     findings: Vec<Finding>,
+    /// Oldest first.
+    events: Vec<Event>,
+    last_minute: LastMinute,
 }
 
 /// The name, the id and the number of shards of a keyspace.
@@ -80,10 +99,30 @@ struct Observation {
 }
 
 impl Tracker {
+    /// The node `name` has started. `earlier` has the [events](Tracker::events) of its previous runs.
+    pub fn start(&mut self, name: &str, unix_s: u64, has_crashed: bool, earlier: Vec<Event>) {
+        let (kind, text) = match has_crashed {
+            true => (EventKind::Crash, format!("{name} has started after a crash.")),
+            false => (EventKind::Start, format!("{name} has started.")),
+        };
+        let start = Event { unix_s, kind, topic: name.to_owned(), text, keyspaces: Vec::new() };
+        earlier.into_iter().chain([start]).for_each(|event| events::add(&mut self.events, event));
+    }
+
+    /// What this node has seen in the last day, oldest first.
+    #[must_use]
+    pub fn events(&self) -> &[Event] {
+        &self.events
+    }
+
     /// Records the current state, and [completes](Tracker::complete) its status. Returns how the findings have changed
     /// that this node can see by itself.
     pub fn observe(&mut self, status: &mut NodeStatus, counters: Counters) -> Vec<Change> {
         self.record(status, counters);
+        let is_restarting = status.uptime_ms < STARTING_MS || !self.absences.is_empty();
+        if let Some(election) = self.last_minute.observe(status, is_restarting) {
+            events::add(&mut self.events, election);
+        }
         let mut findings = self.assessed(status);
         if is_cut_off(status) {
             self.cut_off_ms = Some(status.uptime_ms);
@@ -109,8 +148,37 @@ impl Tracker {
         let old = std::mem::replace(&mut self.findings, findings);
         let ended = old.into_iter().filter(|old| !self.findings.iter().any(|new| is_same(old, new)));
         changes.extend(ended.map(Change::Ended));
+        self.add_events(status.unix_s, &changes);
         status.onsets = self.onsets();
         changes
+    }
+
+    fn add_events(&mut self, unix_s: u64, changes: &[Change]) {
+        for change in changes {
+            let (kind, finding) = match change {
+                Change::Began(finding) => (EventKind::Problem, finding),
+                Change::Ended(finding) => (EventKind::Resolved, finding),
+            };
+            if finding.severity > Severity::Note {
+                events::add(&mut self.events, events::of_finding(unix_s, kind, finding));
+            }
+        }
+    }
+
+    fn busiest_clients(&self, period_ms: u64) -> Vec<ClientLoad> {
+        let mut counts: BTreeMap<&ClientName, u64> = BTreeMap::new();
+        for (client, requests) in
+            self.observations.iter().skip(1).flat_map(|observation| &observation.counters.clients)
+        {
+            *counts.entry(client).or_default() += requests;
+        }
+        let mut counts = Vec::from_iter(counts);
+        counts.shared_sort_by_key(|(_, requests)| std::cmp::Reverse(*requests));
+        let load = |(client, requests): (&ClientName, u64)| ClientLoad {
+            client: client.clone(),
+            requests_per_s: requests * 1000 / period_ms,
+        };
+        counts.into_iter().take(BUSIEST_CLIENTS_MAX).map(load).collect()
     }
 
     /// The findings of the last observation.
@@ -136,6 +204,14 @@ impl Tracker {
             status.cut_off_ms = status.cut_off_ms.map(|ms| ms.min(formed_ms));
         }
         let period_ms = last.uptime_ms.saturating_sub(first.uptime_ms).max(1000);
+        let segments = last.counters.segments.saturating_sub(first.counters.segments).max(SEGMENTS_MIN);
+        status.retransmitted_permille =
+            1000 * last.counters.retransmitted.saturating_sub(first.counters.retransmitted) / segments;
+        status.busiest_clients = self.busiest_clients(period_ms);
+        // Jobs are facts of the catalog.
+        status.events.retain(|event| event.kind == EventKind::Job);
+        status.events.extend_from_slice(&self.events);
+        self.last_minute.complete(status);
         let earlier = self
             .observations
             .iter()
@@ -162,6 +238,8 @@ impl Tracker {
                 }
             }
             keyspace.refusals = self.refusals(at);
+            keyspace.reads = self.counters_of(at).map(|counters| counters.reads).sum();
+            keyspace.writes = self.counters_of(at).map(|counters| counters.writes).sum();
             keyspace.busiest_key = self.busiest_key(at, keyspace);
         }
     }
@@ -240,7 +318,7 @@ impl Tracker {
 
     fn assessed(&self, status: &mut NodeStatus) -> Vec<Finding> {
         self.complete(status);
-        assess(std::slice::from_ref(status), &[]).findings
+        assess(std::slice::from_ref(status), &[]).with_effects().cloned().collect()
     }
 
     /// Their cause is repaired, so they must not be reported as unexplained.
@@ -268,7 +346,13 @@ impl Tracker {
     fn refusals(&self, keyspace: usize) -> Vec<RefusalStatus> {
         let of_cause = |cause| {
             let counts = || self.counters_of(keyspace).filter_map(|counters| counters.refusals.get(&cause));
-            RefusalStatus { cause, requests: counts().sum(), seconds: counts().count() as u64 }
+            let error = counts().last().map(|(_, error)| error.clone()).unwrap_or_default();
+            RefusalStatus {
+                cause,
+                requests: counts().map(|(count, _)| count).sum(),
+                seconds: counts().count() as u64,
+                error,
+            }
         };
         RefusalCause::ALL.into_iter().map(of_cause).filter(|refusals| refusals.requests > 0).collect()
     }

@@ -3,7 +3,7 @@
 
 import { Refused, attempt, button, call, rangeOf } from "./api.js";
 import { editable, escaped, fromText, unescaped } from "./bytes.js";
-import { bytes, clock, count, find, html } from "./draw.js";
+import { bytes, count, find, html } from "./draw.js";
 import { CHANGED, arg, bytesOf, etcd, etcdIf, hasLeader, isDenied, readable, redis, redisIf, searchRedis, siblings, unchanged } from "./keys.js";
 import { manage } from "./keyspaces.js";
 import { request, showUser, user } from "./session.js";
@@ -457,23 +457,6 @@ function add() {
   name.focus();
 }
 
-const ADVICE = /** @type {Record<string, string>} */ ({
-  disk: "Writing to the log was slow. Use a faster disk, or move other programs off it.",
-  network: "Another member responded slowly. Check the links between members.",
-  CPU: "The node was busy. Add cores, or do less per request.",
-  client: "The request or its response was large. Request less at once.",
-  elsewhere: "Nothing on this node was slow. Look at the same list on the other nodes.",
-});
-
-/** Shows the last slow requests of this node. */
-async function showSlow() {
-  const { requests } = await call("/v1/slow-requests");
-  const row = (/** @type {{ at: number, method: string, took_ms: number, cause: string, len_bytes: number }} */ { at, method, took_ms, cause, len_bytes }) =>
-    html("tr", ...[clock(at), method, `${count(took_ms)} ms`, bytes(len_bytes), `${cause}. ${ADVICE[cause]}`].map((cell) => html("td", cell)));
-  find("slow").replaceChildren(...requests.map(row));
-  find("no-slow").textContent = requests.length ? "" : "There were none.";
-}
-
 function selectKeyspace() {
   const numbers = selected().databases;
   find("database").replaceChildren(new Option("all", ""), ...numbers.map((number) => new Option(String(number))));
@@ -505,7 +488,6 @@ find("database").onchange = list;
 find("more").onclick = () => listing && showPage(listing);
 find("stop").onclick = () => listing && (listing.isStopped = true);
 find("add").onclick = add;
-find("slow-requests").ontoggle = () => attempt(showSlow);
 manage(selected, async (name) => {
   await loadKeyspaces();
   input("keyspace").value = name;

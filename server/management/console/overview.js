@@ -1,6 +1,7 @@
 // @ts-check
 // The overview. The node sends the whole state once per second while the page is visible.
 
+import { showClients } from "./clients.js";
 import { byName, bytes, chart, clock, count, counted, find, html, latency, someOf, svg, tag, update } from "./draw.js";
 import { look, showFindings } from "./findings.js";
 import { request, showUser, signIn } from "./session.js";
@@ -33,6 +34,7 @@ import { showShards } from "./shards.js";
  * @property {{ free_bytes: number | null, sync_us: number } | null} disk
  * @property {number | null} round_trip_us
  * @property {number | null} clock_ahead_ms
+ * @property {{ error: string | null } | null} backup
  */
 /**
  * @typedef {object} Health
@@ -42,6 +44,7 @@ import { showShards } from "./shards.js";
  * @property {import("./findings.js").Finding[]} findings
  * @property {NodeHealth[]} nodes
  * @property {KeyspaceHealth[]} keyspaces
+ * @property {{ unix_s: number, kind: string, text: string, keyspaces: string[] }[]} events
  */
 /**
  * @typedef {object} Overview
@@ -49,8 +52,7 @@ import { showShards } from "./shards.js";
  * @property {Health} health
  * @property {{ from: number, to: number, nodes: Lane[], keyspaces: Lane[] }} timeline
  * @property {KeyspaceRow[]} keyspaces
- * @property {NodeRow[]} nodes
- * @property {{ at: number, text: string }[]} events
+ * @property {(NodeRow & import("./clients.js").NodeClients)[]} nodes
  */
 
 const NAMES_WIDTH = 108;
@@ -170,6 +172,12 @@ function showHeading(kind, heading, ...advice) {
   document.title = ["warning", "bad"].includes(kind) ? `⚠ ${heading}` : "Quorate";
 }
 
+/** @param {NodeRow[]} nodes */
+function backupState(nodes) {
+  if (!nodes.some(({ backup }) => backup)) return "There is no continuous backup.";
+  return nodes.some(({ backup }) => backup?.error) ? "The continuous backup fails." : "The continuous backup is on.";
+}
+
 /** @param {Overview} overview */
 function show(overview) {
   shown = overview;
@@ -180,19 +188,22 @@ function show(overview) {
   const keyspaces = health.keyspaces.map((keyspace, at) => ({ ...keyspace, ...overview.keyspaces[at] }));
   const rank = (/** @type {KeyspaceHealth} */ { severity }) => ["bad", "warning", "good"].indexOf(look(severity));
   const up = nodes.filter(({ state }) => state === "up").length;
-  showHeading(look(health.severity), health.summary, `${up} of ${counted(nodes.length, "node")} up, ${counted(keyspaces.length, "keyspace")}.`);
+  showHeading(look(health.severity), health.summary, `${up} of ${counted(nodes.length, "node")} up, ${counted(keyspaces.length, "keyspace")}. ${backupState(nodes)}`);
   showFindings(health.findings, health.unix_s);
   update(find("keyspaces"), ...keyspaces.toSorted((one, other) => rank(one) - rank(other)).map(keyspaceRow));
   showShards(keyspaces, nodes);
   find("nodes").className = nodes.length > 12 ? "dense" : "";
   update(find("nodes"), ...nodes.map((node) => nodeRow(node, overview)));
   drawTimeline(overview.timeline);
-  const events = overview.events.map((event) => html("li", html("time", clock(event.at)), html("span", event.text)));
-  update(find("events"), ...(events.length ? events : [html("li", html("span", "No changes in the last ten minutes."))]));
+  showClients(nodes);
+  const events = health.events.map(({ unix_s, kind, text, keyspaces }) =>
+    html("li", html("time", clock(unix_s)), html("span", kind === "election" ? `${text} (${someOf(keyspaces)})` : text)));
+  update(find("events"), ...(events.length ? events : [html("li", html("span", "Nothing has happened."))]));
 }
 
 /** Replaces everything, because the last state may no longer be true. */
 function showSilence() {
+  showUser();
   find("overview").hidden = true;
   const others = byName(shown?.health.nodes ?? []).flatMap(({ name, client_urls }) => {
     const href = client_urls.find((url) => /^https?:\/\//.test(url));

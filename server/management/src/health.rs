@@ -17,9 +17,13 @@ use quorate_node::declaration::Data;
 use quorate_types::LogIndex;
 use std::fmt::Write;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// Some tools look for this text.
 const NO_LEADER: &str = "RAFT NO LEADER";
+/// How often a starting node asks the others at most.
+const CATCHING_UP_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Check {
@@ -27,6 +31,7 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
+    CaughtUp,
 }
 
 impl Check {
@@ -36,22 +41,47 @@ impl Check {
             Check::SerializableRead => "serializable_read",
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
+            Check::CaughtUp => "caught_up",
         }
     }
 
-    async fn run(self, server: &Server) -> Result<(), Status> {
+    async fn run(self, server: &Arc<Server>) -> Result<(), Status> {
+        // What stops another keyspace on all nodes must not empty a load balancer.
+        let default = &server.default_keyspace().keyspace;
         match self {
-            Check::DataCorruption if has_alarm(server, AlarmKind::Corrupt) => {
+            Check::DataCorruption if default.local_view().has_alarm(AlarmKind::Corrupt) => {
                 Err(Status::data_loss("alarm activated: CORRUPT"))
             }
             Check::DataCorruption | Check::SerializableRead => read(server, Freshness::Local).await,
-            Check::LinearizableRead => read(server, Freshness::Linearizable).await,
+            Check::LinearizableRead => {
+                let view = default.view(Freshness::Linearizable, RequestOptions::default()).await;
+                view.map(drop).map_err(|failure| error::failure(failure, false))
+            }
+            Check::CaughtUp => caught_up(server).await,
             Check::NonLearner if server.default_keyspace().status().role == Some(Role::Learner) => {
                 Err(Status::failed_precondition("etcdserver: rpc not supported for learner"))
             }
             Check::NonLearner => Ok(()),
         }
     }
+}
+
+/// Fails from the start of the node until it has once had the data of all its shards.
+async fn caught_up(server: &Arc<Server>) -> Result<(), Status> {
+    let has_caught_up = &server.options.monitor.has_caught_up;
+    if has_caught_up.load(Ordering::Relaxed) {
+        return Ok(());
+    }
+    let collected = crate::monitor::collect_within(server, CATCHING_UP_INTERVAL).await;
+    let lagging = quorate_health::lagging_shards(&collected.own, &collected.others);
+    if lagging > 0 {
+        return Err(Status::unavailable(format!(
+            "{lagging} of its shards may lack data that other nodes have"
+        )));
+    }
+    // Without a majority, it has not seen what the others have.
+    has_caught_up.fetch_or(server.default_keyspace().has_leader(), Ordering::Relaxed);
+    Ok(())
 }
 
 /// Whether a keyspace has an alarm of this type. Only the default keyspace counts when it is full: the node still
@@ -125,12 +155,18 @@ pub(super) async fn live(Caller { server, .. }: Caller, Parts { uri, .. }: Parts
 
 /// Whether the process should get requests.
 pub(super) async fn ready(Caller { server, .. }: Caller, Parts { uri, .. }: Parts) -> Page {
-    let all = [Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
+    let all = [
+        Check::DataCorruption,
+        Check::SerializableRead,
+        Check::LinearizableRead,
+        Check::NonLearner,
+        Check::CaughtUp,
+    ];
     Page(checks(&server, &all, &uri).await)
 }
 
 /// Runs all checks of a path except the excluded ones, or the single check in the path.
-async fn checks(server: &Server, checks: &[Check], uri: &Uri) -> Response {
+async fn checks(server: &Arc<Server>, checks: &[Check], uri: &Uri) -> Response {
     let query = Query::of(uri);
     let only = uri.path().splitn(3, '/').nth(2).filter(|name| !name.is_empty());
     if only.is_some_and(|name| checks.iter().all(|check| check.name() != name)) {

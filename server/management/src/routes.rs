@@ -11,7 +11,6 @@ use pages::Action;
 use quorate_front_end::gate::{Caller, Right, page, routes};
 use quorate_front_end::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
 use quorate_front_end::page::Page;
-use quorate_front_end::slow_log;
 use quorate_http::{JSON, Section, response};
 use quorate_types::Bytes;
 
@@ -69,9 +68,7 @@ fn page_of(action: Action, description: fn() -> Bytes) -> MethodRouter {
         // `console::stream` takes the `GET` requests of authenticated clients before they get here.
         Action::GetOverview | Action::StreamOverview => page(Right::Observer, console::overview),
         Action::ListLocks => page(Right::User, locks::locks),
-        Action::ListSlowRequests => page(Right::Operator, async |Caller { server, .. }, _| {
-            json(slow_log::recent_json(&server.handle))
-        }),
+        Action::ListSlowRequests => page(Right::User, status::slow_requests),
         Action::ListAuditEvents => page(Right::LocalRoot, audit_log::recent),
         Action::GetDescription => page(Right::Open, move |_, _| async move { json(description()) }),
     }

@@ -1,4 +1,4 @@
-//! `/v1/status`, `/v1/statuses` and `/v1/health`. Every user may see them, but only root sees the names of keys.
+//! `/v1/status`, `/v1/statuses`, `/v1/health` and `/v1/slow-requests`, as far as their reader may see them.
 
 use crate::monitor;
 use http::StatusCode;
@@ -14,31 +14,35 @@ fn page(value: &impl serde::Serialize) -> Page {
 
 /// The status of this node.
 pub(super) async fn own(caller: Caller, _: Parts) -> Page {
-    let server = caller.server.clone();
-    let mut status = monitor::status(&server).await;
-    if !caller.is_root() {
-        status.hide_keys();
-    }
-    page(&status)
+    page(&caller.reader().view(&monitor::status(&caller.server).await))
 }
 
 /// The statuses of this node, and then of the members that respond to it.
 pub(super) async fn all(caller: Caller, _: Parts) -> Page {
-    let server = caller.server.clone();
-    let collected = monitor::collect(&server).await;
-    let mut all = vec![monitor::status(&server).await];
-    all.extend(collected.others.iter().cloned());
-    if !caller.is_root() {
-        all.iter_mut().for_each(NodeStatus::hide_keys);
-    }
-    page(&all)
+    let collected = monitor::collect(&caller.server).await;
+    let own = monitor::status(&caller.server).await;
+    let reader = caller.reader();
+    page(
+        &std::iter::once(&own)
+            .chain(&collected.others)
+            .map(|status| reader.view(status))
+            .collect::<Vec<NodeStatus>>(),
+    )
 }
 
 pub(super) async fn health(caller: Caller, _: Parts) -> Page {
-    let server = caller.server.clone();
-    let mut health = monitor::collect(&server).await.health.clone();
-    if !caller.is_root() {
-        health.hide_keys();
-    }
-    page(&health)
+    page(&monitor::collect(&caller.server).await.view(&caller.reader()).health)
+}
+
+/// The newest first.
+#[derive(serde::Serialize, schemars::JsonSchema)]
+#[schemars(inline)]
+pub(crate) struct SlowRequests {
+    requests: Vec<quorate_health::status::SlowRequest>,
+}
+
+pub(super) async fn slow_requests(caller: Caller, _: Parts) -> Page {
+    let reader = caller.reader();
+    let all = monitor::slow_requests(&caller.server.handle, usize::MAX);
+    page(&SlowRequests { requests: all.iter().filter_map(|request| reader.slow_request(request)).collect() })
 }

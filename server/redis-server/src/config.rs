@@ -1,8 +1,10 @@
 //! Options of a Redis port.
 
 use crate::memory::Memory;
+use crate::slow_log::SlowLog;
 use quorate_resp::RequestLimits;
 use quorate_tls::Acceptor;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The defaults are those of Redis, where Redis has the same setting.
@@ -36,6 +38,7 @@ pub struct Config {
     pub outage_timeout: Duration,
     /// How long commands in progress may continue after a shutdown has started.
     pub shutdown_grace: Duration,
+    pub slow_log: Arc<SlowLog>,
 }
 
 impl Default for Config {
@@ -54,6 +57,7 @@ impl Default for Config {
             tls: None,
             outage_timeout: Duration::from_secs(5),
             shutdown_grace: Duration::from_secs(2),
+            slow_log: Arc::default(),
         }
     }
 }

@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 /// The codes of the errors that another node may not have.
 const CODES: [&[u8]; 4] = [b"CLUSTERDOWN ", b"MISCONF ", b"TRYAGAIN ", b"UNKNOWN "];
 
+/// A connection that could still read is kept, unless it gets nothing but this many errors.
+pub(crate) const ERRORS_IN_A_ROW_MAX: u32 = 8;
+
 /// Whether the cause of this reply can be that the node is cut off.
 pub(crate) fn may_explain(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if CODES.iter().any(|code| text.starts_with(code)))

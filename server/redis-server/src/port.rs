@@ -63,9 +63,9 @@ impl Port {
             keepalive_s: seconds(config.keepalive),
         };
         Port {
+            clients: config.slow_log.clients.get_or_init(Arc::default).clone(),
             config,
             address,
-            clients: Arc::default(),
             since: Instant::now(),
             since_date: SystemTime::now(),
             changeable,

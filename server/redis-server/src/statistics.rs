@@ -31,6 +31,14 @@ impl Counter {
         Counter { name, calls, failed, rejected, micros, by_time: [const { AtomicU64::new(0) }; TIMES] }
     }
 
+    /// The time that this share of the calls has not exceeded.
+    fn quantile_us(&self, permille: u64) -> u64 {
+        let counts = self.by_time.each_ref().map(|count| count.load(Ordering::Relaxed));
+        let needed = (counts.iter().sum::<u64>() * permille).div_ceil(1000);
+        let has_enough = |index: &usize| counts[..=*index].iter().sum::<u64>() >= needed;
+        1 << (0..TIMES).find(has_enough).unwrap_or(TIMES - 1)
+    }
+
     /// Counts calls that took this long each.
     fn count(&self, calls: u64, each_micros: u64) {
         self.calls.fetch_add(calls, Ordering::Relaxed);
@@ -146,6 +154,20 @@ impl Statistics {
             (Reply::text(counter.name), Reply::Map(fields))
         };
         Reply::Map(self.counters.iter().filter(is_wanted).map(histogram).collect())
+    }
+
+    /// The lines of `INFO latencystats`. Each value is rounded up to a power of two.
+    pub(crate) fn latency_lines(&self) -> String {
+        let mut lines = String::new();
+        for counter in self.counters.iter().filter(|counter| counter.calls.load(Ordering::Relaxed) > 0) {
+            let [p50, p99, p999] = [500, 990, 999].map(|permille| counter.quantile_us(permille));
+            let _ = write!(
+                lines,
+                "latency_percentiles_usec_{}:p50={p50}.000,p99={p99}.000,p99.9={p999}.000\r\n",
+                counter.name
+            );
+        }
+        lines
     }
 
     /// The lines of `INFO commandstats`.

@@ -22,4 +22,5 @@ mod server_tls;
 pub mod serving;
 pub mod sidecar;
 pub mod traces;
+mod upkeep;
 pub mod variables;

@@ -225,14 +225,10 @@ impl Args {
 
     /// Runs until it receives a signal to stop. Fails if the node cannot start or has to stop.
     pub(crate) async fn go(mut self, unknown_variables: Vec<String>) -> Result<(), Failure> {
+        let check_settings = self.settings_check();
         let declarations = self.read_file()?;
         self.options.log.start("info")?;
-        if let Some(notice) = quorate_command::SLOW_BUILD {
-            tracing::info!("{notice}");
-        }
-        for variable in unknown_variables {
-            tracing::warn!(variable, "ignoring an unknown variable: `quorate serve --help` lists all names");
-        }
+        log_notices(&unknown_variables);
         let traces = self.options.traces.start()?;
         let saga_hosts = self.options.saga_hosts.take();
         let saga_credentials = self.options.saga_credentials.take();
@@ -275,6 +271,7 @@ impl Args {
             let outcome = stop.wait(&[handle]).await;
             return end(running, outcome, async {}, traces).await;
         }
+        crate::upkeep::start(&handle, serving.monitor.clone(), check_settings);
         let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &endpoints)?, saga_credentials);
         serving.sagas = Some(sagas.map_err(serving::no_sagas)?);
         let fronts = ports.fronts(tls.as_ref(), &serving);
@@ -295,12 +292,33 @@ impl Args {
         end(running, outcome, served.stop(), traces).await
     }
 
+    /// A function that reads the settings and the keys again, as the next start would.
+    fn settings_check(&self) -> impl Fn() -> Result<(), String> + Send + use<> {
+        let flags = self.options.clone();
+        let file = self.config.clone();
+        // Further lines can quote a secret from the file.
+        move || {
+            flags
+                .check(file.as_deref())
+                .map_err(|failure| failure.to_string().lines().next().unwrap_or_default().to_owned())
+        }
+    }
+
     /// Adds what is only in the file to the options. Returns the declared keyspaces.
     fn read_file(&mut self) -> Result<Declarations, Failure> {
         let Some(path) = &self.config else { return with_redis(Declarations::default()) };
         let (file, declarations) = Options::read(path)?;
         self.options = or(&self.options, &file)?;
         with_redis(declarations)
+    }
+}
+
+fn log_notices(unknown_variables: &[String]) {
+    if let Some(notice) = quorate_command::SLOW_BUILD {
+        tracing::info!("{notice}");
+    }
+    for variable in unknown_variables {
+        tracing::warn!(variable, "ignoring an unknown variable: `quorate serve --help` lists all names");
     }
 }
 
@@ -380,6 +398,20 @@ impl Options {
             .map_err(|error| in_file(&error))?;
         let declarations = Declarations::parse(&keyspaces).map_err(|error| in_file(&error))?;
         Ok((file, declarations))
+    }
+
+    /// Checks these flags together with a file. Changes nothing.
+    fn check(&self, file: Option<&Path>) -> Result<(), Failure> {
+        let options = match file {
+            Some(path) => or(self, &Options::read(path)?.0)?,
+            None => self.clone(),
+        };
+        options.check_peer_addresses()?;
+        options.tls.peer_secret()?;
+        options.auth.options()?;
+        options.limits.storage()?;
+        options.maintenance.options()?;
+        options.redis.memory().map(drop)
     }
 
     fn data_dir(&self) -> PathBuf {

@@ -17,11 +17,13 @@ pub(crate) fn paragraphs(health: &Health, details_max: usize) -> Vec<String> {
         let since = finding.since_unix_s.map_or("unknown".to_owned(), |since_s| {
             format!("{} ago", time(health.unix_s.saturating_sub(since_s).max(1) * 1000))
         });
+        let effects: Vec<&str> = finding.effects.iter().map(|effect| effect.problem.as_str()).collect();
         let details = details(&[
             ("key", finding.key.as_deref().unwrap_or_default()),
             ("since", &since),
             ("keyspaces", &finding.affects.join(", ")),
             ("impact", &finding.impact),
+            ("effects", &effects.join("\n")),
             ("fix", &finding.fix),
             ("guide", &format!("docs/{}", finding.guide)),
         ]);

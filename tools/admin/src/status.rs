@@ -5,8 +5,8 @@ use crate::survey::Survey;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, grouped, print_columns, print_json};
-use quorate_health::status::{LookupStatus, NodeStatus};
-use quorate_health::text::bytes;
+use quorate_health::status::{Event, EventKind, LookupStatus, NodeStatus};
+use quorate_health::text::{bytes, time};
 use quorate_health::{Health, KeyspaceHealth, NodeHealth, NodeState, Severity};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -21,6 +21,7 @@ const DETAILS_MAX: usize = 3;
   quorate status
   quorate status --endpoints 127.0.0.1:2379,127.0.0.1:2380,127.0.0.1:2381
   quorate status --usage
+  quorate status --events
   quorate status --json | jq -r '.findings[].problem'
 
 The command prints a summary, the findings, and tables of the nodes and keyspaces. One endpoint is enough, and it needs no majority. Each node has 2 s to respond, or --timeout.
@@ -35,13 +36,18 @@ pub struct Args {
     /// Also show what uses the memory and the disk of each node
     #[arg(long)]
     usage: bool,
+    /// Also show the starts, elections, findings and jobs of the last day
+    #[arg(long)]
+    events: bool,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
 
 impl Args {
     pub fn run(&self) -> Result<ExitCode, Failure> {
-        let survey = block_on(async { Ok(Survey::take(&self.connection).await) })?;
+        let survey = block_on(async {
+            Ok(Survey::take(&self.connection).await.with_redis_ports(&self.connection).await)
+        })?;
         if self.json {
             print_json(&json!(survey))?;
         }
@@ -51,6 +57,7 @@ impl Args {
         }
         if !self.json {
             print(&survey);
+            print_events(&survey.health, self.events);
             survey.statuses().filter(|_| self.usage).for_each(print_usage);
         }
         Ok(ExitCode::from(u8::from(survey.health.severity == Some(Severity::Critical))))
@@ -69,6 +76,34 @@ fn print(survey: &Survey) {
     }
     let caches = survey.health.keyspaces.iter().filter_map(|keyspace| cache(survey, &keyspace.name));
     caches.chain(survey.health.keyspaces.iter().filter_map(omission)).for_each(|line| println!("{line}"));
+}
+
+/// The timeline, or a line that says whether it is worth a look.
+fn print_events(health: &Health, is_wanted: bool) {
+    if !is_wanted {
+        let count = |kind| health.events.iter().filter(|event| event.kind == kind).count();
+        let [crashes, problems] = [EventKind::Crash, EventKind::Problem].map(count);
+        if crashes + problems > 0 {
+            println!(
+                "in the last day, the nodes that respond had {} and {}; see `quorate status --events`",
+                counted(crashes, "crash", "crashes"),
+                counted(problems, "finding", "findings")
+            );
+        }
+        return;
+    }
+    let row = |event: &Event| {
+        let keyspaces = if event.kind == EventKind::Election {
+            format!(" ({})", event.keyspaces.join(", "))
+        } else {
+            String::new()
+        };
+        let age = time(health.unix_s.saturating_sub(event.unix_s).max(1) * 1000);
+        [format!("{age} ago"), event.kind.name().to_owned(), format!("{}{keyspaces}", event.text)]
+    };
+    let header = ["WHEN", "EVENT", "WHAT"].map(str::to_owned);
+    println!();
+    print_columns(&std::iter::once(header).chain(health.events.iter().rev().map(row)).collect::<Vec<_>>());
 }
 
 /// The memory and the disk of one node, by keyspace and by user.

@@ -233,11 +233,8 @@ async fn page<T: DeserializeOwned>(
     let call = ApiRequest::get(path, connection.timeout.unwrap_or(TIMEOUT));
     let response = api.send_to(endpoint, &call).await.map_err(|failure| failure.reason)?;
     match response.status() {
-        StatusCode::OK | StatusCode::UNAUTHORIZED => {
+        StatusCode::OK | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
             api.body_of(&response).and_then(|body| decoded(&body)).map_err(|failure| failure.to_string())
-        }
-        StatusCode::FORBIDDEN => {
-            Err("permission denied: a user with a home cannot see the cluster".to_owned())
         }
         status => Err(format!("HTTP status {}: is this a Quorate server?", status.as_u16())),
     }

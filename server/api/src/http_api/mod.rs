@@ -31,6 +31,9 @@ use quorate_types::Bytes;
 use std::sync::{Arc, LazyLock};
 use tower_service::Service;
 
+/// The name in metrics for requests that belong to no service.
+const PAGE: &str = "http";
+
 static ROUTER: LazyLock<axum::Router> = LazyLock::new(routes::router);
 
 /// Handles a request that is not gRPC.
@@ -100,15 +103,48 @@ async fn respond_within_budget(
             server.responses.take(client, PAGE_LEN_BYTES).await
         };
         let Ok(permit) = tokio::time::timeout(CAPACITY_TIMEOUT, permit).await else {
-            server.default_keyspace().keyspace.count_refusals(RefusalCause::Overloaded, 1);
+            server.default_keyspace().keyspace.count_errors(
+                PAGE,
+                RefusalCause::Overloaded,
+                is_user.into(),
+                "too many requests",
+            );
             return whole(json_error(ErrorCode::Overloaded, "too many requests"), is_head);
         };
         permit
     };
-    let is_service = services::PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
+    let service = services::PREFIXES.into_iter().find(|prefix| request.uri().path().starts_with(prefix));
+    let page = route(server, &arrival, service.or(Some(PAGE)).filter(|_| is_user), request).await;
+    let (parts, body) = page.into_parts();
+    let body = axum::body::to_bytes(body, usize::MAX).await.expect("pages are in memory");
+    let mut page = Response::from_parts(parts, body);
+    let len_bytes = page.body().len() as u64;
+    if len_bytes > PAGE_LEN_BYTES && service.is_some() {
+        // These wait for the store, so hundreds of them can get a large record at the same moment.
+        let text = "the node has no memory for the response; the request may have taken effect: repeat it";
+        match server.records.take_now(client, len_bytes) {
+            Some(larger) => permit = larger,
+            None => page = json_error(ErrorCode::Interrupted, text),
+        }
+    }
+    whole(page, is_head).map(|body| match body {
+        Body::Whole(Some(bytes)) => Body::Whole(Some(permit.hold(bytes, &server.connection))),
+        other => other,
+    })
+}
+
+/// Runs the handler, and records its response. `command` is its name in metrics; the response to a stranger has none.
+async fn route(
+    server: &Server,
+    arrival: &Arrival,
+    command: Option<&'static str>,
+    mut request: Request<RequestBody>,
+) -> axum::response::Response {
     let method = request.method().clone();
     let uri = request.uri().clone();
     let keyspace = named_keyspace(request.headers());
+    let may_wait = uri.query().is_some_and(|query| query.contains("wait"));
+    let started = (!may_wait).then(std::time::Instant::now);
     request.extensions_mut().insert(arrival.clone());
     let Ok(mut page) = ROUTER.clone().call(request).await;
     // A stranger gets the same response to all requests of an API.
@@ -116,6 +152,15 @@ async fn respond_within_budget(
         && let Err(Page(refusal)) = arrival.pass(&request, Right::User).await
     {
         page = refusal.map(Into::into);
+    }
+    if let Some(command) = command {
+        arrival.count(
+            command,
+            &method,
+            uri.path(),
+            page.extensions().get().copied(),
+            started.map(|started| started.elapsed()),
+        );
     }
     if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&page.status())
         && page.extensions().get::<quorate_front_end::audit::Recorded>().is_none()
@@ -129,22 +174,7 @@ async fn respond_within_budget(
             ..arrival.audit_event(method.as_str())
         });
     }
-    let (parts, body) = page.into_parts();
-    let body = axum::body::to_bytes(body, usize::MAX).await.expect("pages are in memory");
-    let mut page = Response::from_parts(parts, body);
-    let len_bytes = page.body().len() as u64;
-    if len_bytes > PAGE_LEN_BYTES && is_service {
-        // These wait for the store, so hundreds of them can get a large record at the same moment.
-        let text = "the node has no memory for the response; the request may have taken effect: repeat it";
-        match server.records.take_now(client, len_bytes) {
-            Some(larger) => permit = larger,
-            None => page = json_error(ErrorCode::Interrupted, text),
-        }
-    }
-    whole(page, is_head).map(|body| match body {
-        Body::Whole(Some(bytes)) => Body::Whole(Some(permit.hold(bytes, &server.connection))),
-        other => other,
-    })
+    page
 }
 
 fn is_health_check(path: &str) -> bool {

@@ -126,3 +126,19 @@ async fn a_node_that_waits_for_access_control_shows_only_its_status_and_only_to_
     front.close().await;
     cluster.close().await;
 }
+
+#[tokio::test]
+async fn each_response_is_counted_by_keyspace_command_and_outcome() {
+    let fixture = Fixture::start().await;
+    let mut kv = fixture.kv().await;
+    kv.put(put("a", "1")).await.unwrap();
+    kv.put(put("", "1")).await.unwrap_err();
+    http_get(fixture.front.address, "/readyz").await;
+    let (_, metrics) = http_get(fixture.front.address, "/metrics").await;
+    let counted: Vec<_> =
+        metrics.lines().filter_map(|line| line.strip_prefix("quorate_responses_total")).collect();
+    let expect = ["ok", "client_error"]
+        .map(|outcome| format!(r#"{{keyspace="default",command="Put",outcome="{outcome}"}} 1"#));
+    assert_eq!(counted, expect);
+    fixture.close().await;
+}

@@ -66,7 +66,7 @@ async fn http_beside_grpc() {
     check("/livez", 200, "ok\n").await;
     check("/livez/serializable_read", 200, "ok\n").await;
     check("/livez/linearizable_read", 404, "404 page not found\n").await;
-    let lines = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read excluded: ok\n[+]non_learner ok\nok\n";
+    let lines = "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read excluded: ok\n[+]non_learner ok\n[+]caught_up ok\nok\n";
     check("/readyz?verbose&exclude=linearizable_read", 200, lines).await;
     check("/nothing", 404, "404 page not found\n").await;
     let (status, version) = http_get(fixture.front.address, "/version").await;
@@ -172,8 +172,16 @@ async fn a_keyspace_that_others_do_not_know_yet_leaves_a_node_ready() {
         status.wait_for(|status| status.leader.is_some()).await.unwrap();
     }
     let front = serve_node(nodes[0].handle().clone()).await;
-    assert_eq!(http_get(front.address, "/readyz").await, (200, "ok\n".to_owned()));
+    let other = serve_node(nodes[1].handle().clone()).await;
+    // It needs a status of the other node from after its own start.
+    let ready = async {
+        while http_get(front.address, "/readyz").await.0 != 200 {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(60), ready).await.expect("the node gets ready");
     assert_eq!(http_get(front.address, "/health").await.0, 200);
+    other.close().await;
     front.close().await;
     for node in nodes {
         node.shut_down().await;

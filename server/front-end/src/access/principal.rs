@@ -3,8 +3,9 @@
 //! **Invariant:** a principal contains no rights. Each check uses the users and roles of its own moment.
 
 use crate::error;
-use quorate_driver::{AuditEvent, audit_name};
+use quorate_driver::{AuditEvent, Keyspace, Requester, audit_name};
 use quorate_kv::{Auth, By, Need, Scope, User, View};
+use quorate_tls::ClientAddress;
 use std::net::IpAddr;
 use tonic::Status;
 
@@ -68,6 +69,12 @@ impl Principal {
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         self.identity().map(|identity| identity.name.as_str())
+    }
+
+    /// This client in the lists of slow and busy ones.
+    pub(crate) fn requester(&self, address: &Option<ClientAddress>, keyspace: &Keyspace) -> Requester {
+        let address = address.as_ref().map_or_else(|| self.address.to_string(), ToString::to_string);
+        Requester { address, user: self.name().map(str::to_owned), keyspace: keyspace.name().to_owned() }
     }
 
     /// Its user, if access control is enabled and the credentials still count.

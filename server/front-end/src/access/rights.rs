@@ -13,7 +13,7 @@ pub enum Right {
     Admitted,
     /// A user without a home, who may see what describes the cluster.
     Operator,
-    /// The same, but a login without a majority is enough.
+    /// Like [`Right::User`], but a login without a majority is enough.
     Observer,
     /// An owner of the keyspace.
     Owner,

@@ -5,12 +5,14 @@
 
 use super::queue::{self, Candidate, QueuedKey, Seen};
 use super::{convert::key_value, convert::lease_id, kv};
+use crate::blame::declare;
 use crate::call::{Rpc, WriteOutcome};
 use crate::grpc::{Code, Reply, Status};
 use quorate_kv::{
     Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Need, Operation, Outcome,
     PutRequest, TxnRequest,
 };
+use quorate_node::RefusalCause;
 use quorate_proto::v3electionpb as pb;
 
 const NOT_LEADER: &str = "election: not leader";
@@ -45,7 +47,7 @@ pub(super) async fn proclaim(call: Rpc, request: pb::ProclaimRequest) -> Result<
     };
     let (done, is_leader) = as_leader(&call, &leader, Operation::Put(put)).await?;
     if !is_leader {
-        return Err(Status::new(Code::Unknown, NOT_LEADER));
+        return Err(declare(RefusalCause::Client, Status::new(Code::Unknown, NOT_LEADER)));
     }
     call.reply(&pb::ProclaimResponse { header: Some(call.header(done.revision)) }, done.index)
 }
@@ -62,14 +64,16 @@ pub(super) async fn leader(call: Rpc, request: pb::LeaderRequest) -> Result<Repl
     let view = call.view(false).await?;
     call.permit(&view, &[Need::Anybody, Need::Read(&queue::range(&request.name))])?;
     let (first, permit) = queue::first(&call, &view, &request.name, false).await?;
-    let first = first.ok_or_else(|| Status::new(Code::Unknown, NO_LEADER))?;
+    let first = first.ok_or_else(|| declare(RefusalCause::Client, Status::new(Code::Unknown, NO_LEADER)))?;
     let header = Some(call.header(view.revision()));
     let reply = call.reply(&pb::LeaderResponse { header, kv: Some(key_value(first)) }, view.applied().0)?;
     Ok(Reply { permit: Some(permit), ..reply })
 }
 
 fn given(leader: Option<pb::LeaderKey>) -> Result<pb::LeaderKey, Status> {
-    leader.ok_or_else(|| Status::new(Code::Unknown, "\"leader\" field must be provided"))
+    leader.ok_or_else(|| {
+        declare(RefusalCause::Client, Status::new(Code::Unknown, "\"leader\" field must be provided"))
+    })
 }
 
 /// Executes `operation` if the key still belongs to the leader. Returns whether it does.

@@ -58,7 +58,7 @@ pub(super) async fn range(call: Rpc, request: pb::RangeRequest) -> Result<Reply,
     quorate_kv::validate_range(&request).map_err(error::refusal)?;
     let view = call.view(serializable).await?;
     call.permit(&view, &[Need::Anybody, Need::Read(&request.range)])?;
-    call.served.keyspace.count_key(&request.range.key);
+    call.count_key(&request.range.key);
     let call = Arc::new(call);
     let revision = view.revision();
     let index = view.applied().0;

@@ -12,6 +12,7 @@
 //! while the call waits, because no client can do it.
 
 use super::{kv, lease};
+use crate::blame::declare;
 use crate::budget::Permit;
 use crate::call::{Rpc, WriteOutcome};
 use crate::error;
@@ -25,6 +26,7 @@ use quorate_kv::{
     OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, ReadError, SortOrder, SortTarget,
     TxnRequest, View,
 };
+use quorate_node::RefusalCause;
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, SharedSort};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -191,7 +193,7 @@ fn oldest(range: KeyRange) -> RangeRequest {
 pub(super) fn uncoded(status: Status) -> Status {
     match status.code() {
         Code::NotFound | Code::InvalidArgument | Code::OutOfRange => {
-            Status::new(Code::Unknown, status.message())
+            declare(crate::blame::of_status(&status), Status::new(Code::Unknown, status.message()))
         }
         _ => status,
     }
@@ -236,7 +238,7 @@ async fn stand(
             if queued_key.has_own_lease {
                 queued_key.give_back(&mut call).await;
             }
-            Err(Status::new(Code::Unknown, lost))
+            Err(declare(RefusalCause::Client, Status::new(Code::Unknown, lost)))
         }
         Err(End::Failed(status)) => {
             queued_key.give_back(&mut call).await;

@@ -189,7 +189,7 @@ impl Task {
             }
         }
         let frame = buffer.freeze();
-        self.call.server.slow.message_taken(waited, frame.len());
+        crate::slow_log::message_taken(waited, frame.len());
         if !frame.is_empty() && responses.send_in(permit, frame).await.is_err() {
             return Ok(());
         }

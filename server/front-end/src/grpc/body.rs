@@ -6,6 +6,7 @@ use crate::counters::{Counters, Method};
 use crate::request_trace::RequestTrace;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Frame, SizeHint};
+use quorate_driver::Keyspace;
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -52,18 +53,40 @@ pub struct Handled {
     trace: Option<RequestTrace>,
     /// Counts the call for its client.
     _open: Open,
+    /// The keyspace of a stream.
+    keyspace: Option<Keyspace>,
 }
 
 impl Handled {
     pub(crate) fn new(counters: Arc<Counters>, method: Method, open: Open) -> Self {
         counters.started(method);
-        Handled { counters, method, code: Code::Cancelled, started: Instant::now(), trace: None, _open: open }
+        Handled {
+            counters,
+            method,
+            code: Code::Cancelled,
+            started: Instant::now(),
+            trace: None,
+            _open: open,
+            keyspace: None,
+        }
     }
 
     /// Also ends the call's span.
     pub(crate) fn traced(mut self, trace: Option<RequestTrace>) -> Self {
         self.trace = trace;
         self
+    }
+
+    pub(crate) fn within(mut self, keyspace: Option<Keyspace>) -> Self {
+        self.keyspace = keyspace;
+        self
+    }
+
+    /// Counts the error that ends a stream, if it has a declared cause. Most streams end because of their clients.
+    fn count_error(&self, status: &Status) {
+        if let Some((keyspace, cause)) = self.keyspace.as_ref().zip(crate::blame::declared(status)) {
+            keyspace.count_errors(self.method.name(), cause, 1, status.message());
+        }
     }
 
     pub fn with(mut self, code: Code) {
@@ -140,6 +163,7 @@ impl http_body::Body for Body {
                 end => {
                     let status = end.map_or(Ok(()), |end| end.map(drop));
                     if let Some(handled) = handled.take() {
+                        status.as_ref().err().into_iter().for_each(|status| handled.count_error(status));
                         handled.with(status.as_ref().map_or_else(Status::code, |()| Code::Ok));
                     }
                     Some(Frame::trailers(trailers(status)))

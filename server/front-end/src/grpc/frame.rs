@@ -1,8 +1,10 @@
 //! The prefix of each message: `compressed u8 | length u32 BE | message`.
 
 use super::Status;
+use crate::blame::declare;
 use bytes::{BufMut, BytesMut};
 use prost::Message;
+use quorate_node::RefusalCause;
 use quorate_types::Bytes;
 
 pub const PREFIX_LEN_BYTES: usize = 5;
@@ -36,5 +38,7 @@ pub(crate) fn encode_into(message: &impl Message, out: &mut BytesMut) -> Result<
 
 /// Reads one message.
 pub fn decode<Q: Message + Default>(bytes: Bytes) -> Result<Q, Status> {
-    Q::decode(bytes).map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
+    Q::decode(bytes).map_err(|error| {
+        declare(RefusalCause::Client, Status::internal(format!("grpc: error unmarshalling request: {error}")))
+    })
 }

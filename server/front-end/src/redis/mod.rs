@@ -8,6 +8,7 @@
 
 mod databases;
 mod dump;
+mod outline;
 mod own_shards;
 mod reach;
 mod rights;
@@ -18,7 +19,6 @@ mod waiting;
 
 use crate::access::Principal;
 use crate::passwords::Passwords;
-use crate::slow_log::{SLOW_CALL, SlowLog};
 use quorate_consensus::raft;
 use quorate_driver::{BackupFailure, Handle, Keyspace};
 use quorate_node::declaration::{DATABASES_MAX, Data, Durability, Level};
@@ -27,7 +27,7 @@ use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Su
 use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage, Watched, slots_of};
 use quorate_redis_server::{
     Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Homes, Info, Login, Memory, Node,
-    ServeError, Session, ShardInfo, Store, Synced,
+    ServeError, Session, ShardInfo, SlowLog, Store, Synced,
 };
 use quorate_resp::Reply;
 use quorate_tls::ClientListener;
@@ -64,7 +64,7 @@ struct Inner {
     databases: Mutex<BTreeMap<Homes, Arc<Databases>>>,
     passwords: Passwords,
     waiting: Waiting,
-    slow: SlowLog,
+    slow_log: Arc<SlowLog>,
     /// For dump files, until they are sent.
     dumps: Arc<Semaphore>,
     /// How many commands this node has redirected without knowing the leader.
@@ -162,7 +162,7 @@ impl RedisStore {
             databases,
             passwords,
             waiting,
-            slow: SlowLog::new(SLOW_CALL),
+            slow_log: Arc::default(),
             dumps: Arc::new(Semaphore::new(DUMPS_MAX)),
             redirects: AtomicUsize::new(0),
         };
@@ -199,7 +199,11 @@ impl RedisStore {
         shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
     ) -> Pin<Box<dyn Future<Output = Result<(), ServeError>> + Send>> {
         Box::pin(async move {
-            let config = Config { outage_timeout: self.inner.handle.timing().request_timeout(), ..config };
+            let config = Config {
+                outage_timeout: self.inner.handle.timing().request_timeout(),
+                slow_log: self.inner.slow_log.clone(),
+                ..config
+            };
             let announce = sentinel::announce_leaders(self.inner.clone());
             tokio::select! {
                 served = quorate_redis_server::serve(listener, self, config, shutdown) => served,
@@ -286,7 +290,7 @@ impl RedisSession {
             && memory.is_full()
             && let Some(keyspace) = self.databases.get(database).filter(|keyspace| !evicts(keyspace))
         {
-            keyspace.count_refusals(RefusalCause::Memory, 1);
+            keyspace.count_errors("other", RefusalCause::Memory, 1, ResourceLimit::Memory.reason());
             return ResourceLimit::Memory.refusal();
         }
         match self.execute(request(commands)).await {
@@ -349,11 +353,16 @@ impl Store for RedisStore {
     }
 
     fn on_out_of_memory(&self, database: u16) {
-        self.shown(database).count_refusals(RefusalCause::Memory, 1);
+        self.shown(database).count_errors("other", RefusalCause::Memory, 1, ResourceLimit::Memory.reason());
     }
 
     fn on_too_many_clients(&self) {
-        self.shown(0).count_refusals(RefusalCause::Connections, 1);
+        self.shown(0).count_errors(
+            "connect",
+            RefusalCause::Connections,
+            1,
+            "ERR max number of clients reached",
+        );
     }
 
     fn broker<T>(&self, read: impl FnOnce(&Broker) -> T) -> T {

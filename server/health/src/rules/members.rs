@@ -17,8 +17,12 @@ const DOWN_SINGLY_MAX: usize = 4;
 
 pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     let alone = alone(cluster, keyspaces);
-    let lists_down = cluster.in_state(NodeState::Down).count() <= DOWN_SINGLY_MAX;
-    if !lists_down && alone.is_none() {
+    let down_count = cluster.in_state(NodeState::Down).count();
+    // Together, they are the one cause of a lost quorum.
+    let lacks_quorum =
+        keyspaces.iter().flat_map(|keyspace| &keyspace.shards).any(|shard| !shard.has_quorum(cluster));
+    let lists_down = down_count <= if lacks_quorum { 1 } else { DOWN_SINGLY_MAX };
+    if !lists_down && (alone.is_none() || down_count <= DOWN_SINGLY_MAX) {
         out.push(many_down(cluster, keyspaces));
     }
     out.extend(alone.into_iter().chain(forming(cluster, keyspaces)));
@@ -193,7 +197,10 @@ fn alone(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Option<Finding> {
     let has_no_proof = cluster.in_state(NodeState::Down).any(|(_, member)| member.unreached.is_none());
     let lasted_ms = alone_ms(status).filter(|_| has_no_proof)?;
     let problem = format!("{name} reaches no other member: it is cut off, or all of them are down.");
-    Some(without_network(keyspaces, name, problem).since(cluster.ago(lasted_ms)))
+    let finding = without_network(keyspaces, name, problem)
+        .since(cluster.ago(lasted_ms))
+        .fix("systemctl restart quorate", "on the others, if they are down");
+    Some(or_replace(finding, "NAME", "for each machine that is lost"))
 }
 
 fn without_network(keyspaces: &[Keyspace<'_>], name: &str, problem: String) -> Finding {

@@ -10,6 +10,7 @@ mod repair;
 mod replication;
 mod resources;
 mod settings;
+mod stability;
 mod workload;
 
 use crate::cluster::Cluster;
@@ -27,9 +28,10 @@ const RECOVER_SHARDS: &str = "quorate recover NAME... --dry-run    # if these no
 type Rule = fn(&Cluster<'_>, &[Keyspace<'_>], &mut Vec<Finding>);
 
 /// The last rule looks at the findings of the others.
-const RULES: [Rule; 11] = [
+const RULES: [Rule; 12] = [
     members::check,
     network::check,
+    stability::check,
     resources::check,
     damage::check,
     replication::check,

@@ -18,6 +18,50 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     let found: Vec<Finding> =
         keyspaces.iter().filter_map(|keyspace| unexplained(cluster, keyspace, out)).collect();
     out.extend(found);
+    // Only a tenant does not see the default keyspace.
+    if keyspaces.is_empty() && cluster.statuses.iter().any(|(_, status)| status.access_control) {
+        let finding =
+            Finding::new(Kind::RequestsFail, Severity::Critical, "This user has no keyspace.".to_owned());
+        out.push(
+            finding
+                .impact("All its requests fail.")
+                .fix("quorate keyspace list", "as root: also shows dropped keyspaces"),
+        );
+    }
+    out.extend(keyspaces.iter().filter_map(of_clients));
+}
+
+/// Errors that only the clients can avoid, if they last.
+fn of_clients(keyspace: &Keyspace<'_>) -> Option<Finding> {
+    let all = || {
+        keyspace
+            .reports
+            .iter()
+            .flat_map(|(_, report)| &report.refusals)
+            .filter(|refusals| refusals.cause.is_of_client())
+    };
+    let main = all()
+        .filter(|refusals| refusals.seconds > INTERRUPTION_S)
+        .max_by_key(|refusals| refusals.requests)?;
+    let requests = counted(
+        all().filter(|refusals| refusals.cause == main.cause).map(|refusals| refusals.requests).sum::<u64>(),
+        "request",
+    );
+    let finding = |target: &str| {
+        let problem = format!(
+            "In the last seconds, {requests}{target} failed, because {}: `{}`.",
+            main.cause.text(),
+            main.error
+        );
+        Finding::new(Kind::ClientErrors, Severity::Note, problem).impact("Only these clients get errors.")
+    };
+    Some(match main.cause {
+        RefusalCause::NoKeyspace => finding("")
+            .fix("quorate keyspace list", "also shows dropped keyspaces: restore it, or stop its clients"),
+        _ => finding(&format!(" to {}", keyspace.name))
+            .keyspace(keyspace.name)
+            .fix("curl -s http://NODE:2379/metrics | grep client_error", "shows the commands"),
+    })
 }
 
 fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Finding]) -> Option<Finding> {
@@ -26,7 +70,8 @@ fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
         .iter()
         .flat_map(|(node, report)| report.refusals.iter().map(|refusal| (*node, refusal)));
     let is_explained = |(node, refusals): &(&str, &RefusalStatus)| {
-        findings.iter().any(|finding| explains(cluster, finding, keyspace.name, node, refusals))
+        refusals.cause.is_of_client()
+            || findings.iter().any(|finding| explains(cluster, finding, keyspace.name, node, refusals))
     };
     let all: Vec<(&str, &RefusalStatus)> = all.filter(|refusals| !is_explained(refusals)).collect();
     let (_, main) = all.iter().max_by_key(|(_, refusals)| refusals.requests)?;
@@ -38,20 +83,31 @@ fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
     let severity = match is_expected && all.iter().all(|(_, refusals)| is_interruption(refusals)) {
         true => Severity::Note,
         // The cluster does what the keyspace declares.
-        false if all.iter().all(|(_, refusals)| refusals.cause == RefusalCause::Quota) => Severity::Warning,
+        false
+            if all.iter().all(|(_, refusals)| {
+                matches!(refusals.cause, RefusalCause::Quota | RefusalCause::ReadOnly)
+            }) =>
+        {
+            Severity::Warning
+        }
         false => critical_if(all.iter().any(|(_, refusals)| refusals.seconds > 1)),
     };
     let count = counted(requests, "request");
     let name = keyspace.name;
     let cause = main.cause.text();
-    let problem =
-        format!("In the last seconds, {count} to {name} failed on {}, because {cause}.", list(&nodes));
+    let problem = format!(
+        "In the last seconds, {count} to {name} failed on {}, because {cause}: `{}`.",
+        list(&nodes),
+        main.error
+    );
     let first = nodes.first()?;
     let finding = Finding::new(Kind::RequestsFail, severity, problem)
         .keyspace(name)
         .impact(format!("Some requests fail on {}.", list(&nodes)));
     let finding = match main.cause {
-        RefusalCause::Quota => finding.fix(format!("quorate keyspace show {name}"), "shows its quotas"),
+        RefusalCause::Quota | RefusalCause::ReadOnly => {
+            finding.fix(format!("quorate keyspace show {name}"), "shows what it declares")
+        }
         _ => finding.fix(
             "journalctl -u quorate --since=-5min",
             format!("on {first}: shows elections, and why requests were slow"),
@@ -62,8 +118,8 @@ fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
 
 /// Whether a change of the leader or of the members can cause such refusals.
 fn is_interruption(refusals: &RefusalStatus) -> bool {
-    use RefusalCause::{Loading, NoLeader, Timeout, TooFewReplicas};
-    matches!(refusals.cause, NoLeader | Timeout | TooFewReplicas | Loading)
+    use RefusalCause::{Loading, NoLeader, Timeout, TooFewReplicas, Unavailable};
+    matches!(refusals.cause, NoLeader | Timeout | TooFewReplicas | Loading | Unavailable)
         && refusals.seconds <= INTERRUPTION_S
 }
 
@@ -82,19 +138,19 @@ fn explains(
     refusals: &RefusalStatus,
 ) -> bool {
     use RefusalCause::{
-        Connections, Disk, Loading, Memory, NoLeader, NodeFailed, Quota, Timeout, TooFewReplicas,
+        Connections, Disk, Loading, Memory, NoLeader, NodeFailed, Quota, Timeout, TooFewReplicas, Unavailable,
     };
     let is_noticed = finding.severity == Severity::Critical && finding.is_noticed_in(keyspace);
     let is_here = finding.subject.node.as_deref() == Some(node);
     let is_new = finding.since_unix_s.is_some_and(|since_s| since_s + RECENT_S >= cluster.unix_s);
     match (finding.kind, refusals.cause) {
-        (Kind::DiskFull, Disk) | (Kind::MemoryFull, Memory) | (Kind::QuotaUsed, Quota) => is_noticed,
+        (Kind::DiskFull, Disk) | (Kind::MemoryFull, Memory | Quota) | (Kind::QuotaUsed, Quota) => is_noticed,
         (Kind::TooManyConnections, Connections) => is_noticed && is_here,
         (Kind::NodeFailed | Kind::NodeCutOff, _) if is_here => true,
         (Kind::ReplicaDiffers, NodeFailed | Timeout) => is_noticed,
         (
             Kind::NoLeader | Kind::TooFewReplicas | Kind::MemberNeverStarted,
-            NoLeader | Timeout | TooFewReplicas | Loading,
+            NoLeader | Timeout | TooFewReplicas | Loading | Unavailable,
         ) => is_noticed,
         (Kind::NodeDown | Kind::NodeCutOff | Kind::LinkBroken, _) => is_new && is_interruption(refusals),
         _ => false,

@@ -120,7 +120,10 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
         })
     };
     let mut refusals = keyspace.reports.iter().flat_map(|(_, report)| &report.refusals);
-    let refuses = refusals.any(|refusals| refusals.cause == RefusalCause::Memory);
+    let refuses = refusals.any(|refusals| {
+        matches!(refusals.cause, RefusalCause::Memory | RefusalCause::Quota)
+            && !refusals.error.starts_with("QUOTA")
+    });
     let setting = if keyspace.declaration.maxmemory.is_some() { "maxmemory" } else { "quota-bytes" };
     let whose = if keyspace.shards.len() > 1 { "its share, by hash slots, of the" } else { "its" };
     let near = from(ALMOST_PERCENT);

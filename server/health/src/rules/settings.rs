@@ -14,15 +14,26 @@ const CERTIFICATE_S: u64 = 30 * DAY_S;
 const CLOCK_WRONG_MS: u64 = 1_000;
 /// An upgrade takes less time.
 const UPGRADE_S: u64 = DAY_S;
+/// A setting is changed on all nodes in less time.
+const ROLLOUT_S: u64 = 3600;
 /// A node needs more if many clients connect. It logs a warning below the same limit.
 const OPEN_FILES_MIN: u64 = 8192;
 
 pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     for (name, status) in &cluster.statuses {
-        out.extend([certificate(cluster, name, status), open_files(name, status)].into_iter().flatten());
+        out.extend(
+            [
+                certificate(cluster, name, status),
+                open_files(name, status),
+                wrong_certificate(name, status),
+                next_start(name, status),
+            ]
+            .into_iter()
+            .flatten(),
+        );
     }
     out.extend(cluster.members.keys().filter_map(|name| clock(cluster, name)));
-    out.extend([versions(cluster), access_control(cluster)].into_iter().flatten());
+    out.extend([versions(cluster), settings(cluster), access_control(cluster)].into_iter().flatten());
 }
 
 fn certificate(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Option<Finding> {
@@ -38,7 +49,8 @@ fn certificate(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Option
         .iter()
         .filter(|certificate| certificate.expires_unix_s == end_s)
         .map(|certificate| &certificate.port);
-    let problem = format!("The certificate of {name} for {} {when}.", list(ports));
+    let problem =
+        format!("The certificate of {name} for {}, or one of its authorities, {when}.", list(ports));
     let hosts = cluster.members.iter().filter_map(|(name, member)| {
         let (host, _) = address(member.listed.client_urls.first()?).rsplit_once(':')?;
         Some(format!(" {name}={host}"))
@@ -116,5 +128,59 @@ fn access_control(cluster: &Cluster<'_>) -> Option<Finding> {
             "etcdctl user add root && etcdctl user grant-role root root && etcdctl auth enable",
             "asks for a password",
         );
+    Some(finding)
+}
+
+fn wrong_certificate(name: &str, status: &NodeStatus) -> Option<Finding> {
+    let wrong = status.certificates.iter().find(|certificate| !certificate.missing_hosts.is_empty())?;
+    let problem = format!(
+        "The certificate of {name} is not valid for {}, which it advertises.",
+        list(&wrong.missing_hosts)
+    );
+    let finding = Finding::new(Kind::CertificateWrong, Severity::Warning, problem)
+        .node(name)
+        .impact("Clients that use this address refuse the connection.")
+        .fix(
+            "openssl x509 -noout -ext subjectAltName -in node.pem",
+            format!("on {name}: is it the file of another node?"),
+        );
+    Some(finding)
+}
+
+fn next_start(name: &str, status: &NodeStatus) -> Option<Finding> {
+    let problem =
+        format!("{name} could not start again: {}.", status.start_obstacles.first()?.trim_end_matches('.'));
+    let finding = Finding::new(Kind::NextStartFails, Severity::Warning, problem)
+        .node(name)
+        .impact("It still runs with what it has open. Do not restart it before this is repaired.")
+        .fix(
+            "ls -lt /etc/quorate; df -i /var/lib/quorate",
+            format!("on {name}: shows what has changed, and the free inodes"),
+        );
+    Some(finding)
+}
+
+fn settings(cluster: &Cluster<'_>) -> Option<Finding> {
+    let (_, first) = cluster.statuses.first()?;
+    let of_flag = |flag: &String| {
+        let (values, since_s) =
+            difference(cluster, |status| status.settings.get(flag).cloned().unwrap_or_default())?;
+        Some((format!("--{flag} ({values})"), since_s))
+    };
+    let known = first
+        .settings
+        .keys()
+        .filter(|flag| cluster.statuses.iter().all(|(_, status)| status.settings.contains_key(*flag)));
+    let (flags, starts): (Vec<String>, Vec<u64>) = known.filter_map(of_flag).unzip();
+    let since_s = starts.into_iter().min()?;
+    let severity = warning_if(cluster.unix_s.saturating_sub(since_s) >= ROLLOUT_S);
+    let finding = Finding::new(
+        Kind::SettingsDiffer,
+        severity,
+        format!("The nodes have different settings: {}.", list(flags)),
+    )
+    .since(since_s)
+    .impact("What clients get depends on the node that they use, or on the one that leads.")
+    .fix("systemctl restart quorate", "on each node that differs, after correcting its settings");
     Some(finding)
 }

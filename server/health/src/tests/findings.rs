@@ -28,6 +28,25 @@ const CASES: &[Case] = &[
         },
         "warning node-down n3; warning repair-withheld n3",
     ),
+    (|world| world.refuse(1, 0, RefusalCause::Client, 900, 1), ""),
+    (|world| world.refuse(1, 0, RefusalCause::Client, 9, 9), "note client-errors default"),
+    (|world| world.refuse(1, 0, RefusalCause::NoKeyspace, 9, 9), "note client-errors"),
+    (|world| world.node(2).keyspaces[1].elections = 9, "warning frequent-elections players"),
+    (
+        |world| world.node(2).start_obstacles = vec!["a key is missing".to_owned()],
+        "warning next-start-fails n2",
+    ),
+    (|world| world.node(2).retransmitted_permille = 90, ""),
+    (
+        |world| (world.node(2).retransmitted_permille, world.node(2).members[0].late_round_trips) = (90, 9),
+        "warning link-lossy n2",
+    ),
+    (
+        |world| (1..=3).for_each(|node| world.node(node).settings = [("a".to_owned(), name(node))].into()),
+        "warning settings-differ",
+    ),
+    (crash_often, "warning node-crashes n2"),
+    (swap_certificate, "warning certificate-wrong n2"),
     (killed_after_restart, "warning node-down n3"),
     (just_restarted, "note member-catching-up n3 default"),
     (|world| world.statuses.truncate(1), ""),
@@ -293,7 +312,8 @@ fn sagas(world: &mut World) -> &mut crate::status::SagaStatus {
 }
 
 fn certify(world: &mut World, expires_unix_s: u64) {
-    world.node(2).certificates = vec![CertificateStatus { port: "peers".to_owned(), expires_unix_s }];
+    world.node(2).certificates =
+        vec![CertificateStatus { missing_hosts: Vec::new(), port: "peers".to_owned(), expires_unix_s }];
 }
 
 fn age(world: &mut World, seconds: u64) {
@@ -335,7 +355,8 @@ fn each_fault_gives_its_findings() {
 #[test]
 fn each_kind_has_a_case_whole_sentences_and_a_section_in_the_guide() {
     let guide = include_str!("../../../../docs/operating/health.md");
-    let findings: Vec<_> = worlds().flat_map(|(world, _)| world.health().findings).collect();
+    let findings: Vec<_> =
+        worlds().flat_map(|(world, _)| world.health().with_effects().cloned().collect::<Vec<_>>()).collect();
     assert_eq!(findings.iter().map(|finding| finding.kind).collect::<BTreeSet<_>>(), Kind::ALL.into());
     for finding in findings {
         let anchor = finding.guide.strip_prefix("operating/health.md#").unwrap();
@@ -406,8 +427,8 @@ fn only_one_field_names_a_key() {
     use_key(&mut world, 1, 600);
     let mut health = world.health();
     assert_eq!(health.findings[0].key.as_deref(), Some("secret"));
-    health.hide_keys();
-    world.statuses.iter_mut().for_each(crate::NodeStatus::hide_keys);
+    health.findings[0].key = None;
+    world.statuses = world.statuses.iter().map(|status| crate::Reader::Operator.view(status)).collect();
     assert!(!format!("{health:?} {:?}", world.statuses).contains("secret"));
     assert_eq!(assess(&world.statuses, &[]), health);
 }
@@ -421,7 +442,7 @@ fn summaries_say_what_all_clients_get() {
     assert_eq!(world.health().keyspaces[1].summary, expect);
     let mut world = World::new(5, &[]);
     (3..=5).for_each(|node| world.kill(node, 9));
-    let expect = "Requests to default fail. n3 has not responded for 9 s. There are 3 more problems.";
+    let expect = "Requests to default fail. 3 of 5 nodes do not respond: n3, n4, n5.";
     assert_eq!(world.health().summary, expect);
 }
 
@@ -479,4 +500,28 @@ fn a_count_of_keys_names_the_shards_that_it_omits() {
     world.statuses.truncate(1);
     let players = &world.health().keyspaces[1];
     assert_eq!((players.keys, &players.uncounted_shards[..]), (40, &[42, 85][..]));
+}
+
+fn crash_often(world: &mut World) {
+    let mut tracker = crate::Tracker::default();
+    (0..3).for_each(|_| tracker.start("n2", NOW_S, true, Vec::new()));
+    world.node(2).events = tracker.events().to_vec();
+}
+
+fn swap_certificate(world: &mut World) {
+    let missing_hosts = vec!["10.0.0.2".to_owned()];
+    world.node(2).certificates =
+        vec![CertificateStatus { port: "clients".to_owned(), expires_unix_s: 2 * NOW_S, missing_hosts }];
+}
+
+#[test]
+fn two_dead_nodes_are_one_finding_with_its_effects() {
+    for (nodes, effects) in [(3, 3), (5, 1)] {
+        let mut world = World::new(nodes, &[PLAYERS]);
+        [2, 3].into_iter().for_each(|node| world.kill(node, 9));
+        assert_eq!(
+            world.health().findings.iter().map(|finding| finding.effects.len()).collect::<Vec<_>>(),
+            [effects]
+        );
+    }
 }

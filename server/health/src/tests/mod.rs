@@ -1,6 +1,8 @@
 //! Clusters with faults, as statuses.
 
 mod findings;
+mod readers;
+mod readiness;
 mod refusals;
 mod tolerance;
 mod tracker;
@@ -161,7 +163,12 @@ impl World {
     }
 
     fn refuse(&mut self, node: usize, keyspace: usize, cause: RefusalCause, requests: u64, seconds: u64) {
-        self.node(node).keyspaces[keyspace].refusals.push(RefusalStatus { cause, requests, seconds });
+        self.node(node).keyspaces[keyspace].refusals.push(RefusalStatus {
+            cause,
+            requests,
+            seconds,
+            error: "the error".to_owned(),
+        });
     }
 
     fn set_regions(&mut self, regions: &[&str]) {
@@ -175,7 +182,7 @@ impl World {
 
     /// The severity, kind and subject of each finding.
     fn findings(&self) -> String {
-        self.health().findings.iter().map(brief).collect::<Vec<_>>().join("; ")
+        self.health().with_effects().map(brief).collect::<Vec<_>>().join("; ")
     }
 }
 

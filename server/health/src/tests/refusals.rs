@@ -10,7 +10,7 @@ use quorate_types::Rng;
 fn refusals_give_a_finding_above_a_note_whatever_else_is_wrong() {
     let mut rng = Rng::new(59);
     for (world, case) in worlds().filter(|(world, _)| !world.statuses.is_empty()) {
-        for cause in RefusalCause::ALL {
+        for cause in RefusalCause::ALL.into_iter().filter(|cause| !cause.is_of_client()) {
             let mut world = world.clone();
             let mut any = |count: usize| rng.next_u64() as usize % count;
             let at = any(world.statuses.len());
@@ -20,7 +20,11 @@ fn refusals_give_a_finding_above_a_note_whatever_else_is_wrong() {
             world.refuse(node, keyspace, cause, seconds + any(3) as u64, seconds);
             let severity = world.health().severity;
             // A client that exceeds its own quota must not be able to page the operators.
-            let least = if cause == RefusalCause::Quota { Severity::Warning } else { Severity::Critical };
+            let least = if matches!(cause, RefusalCause::Quota | RefusalCause::ReadOnly) {
+                Severity::Warning
+            } else {
+                Severity::Critical
+            };
             assert!(severity >= Some(least), "{cause:?} on n{node}, with {case:?}");
         }
     }

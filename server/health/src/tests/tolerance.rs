@@ -34,12 +34,11 @@ fn a_keyspace_can_lose_what_its_weakest_shard_can() {
 fn shards_without_a_quorum_are_named_after_their_cause() {
     let mut world = World::new(5, &[PLAYERS, EVENTUAL]);
     [4, 5].into_iter().for_each(|node| world.kill(node, 9));
-    let expect = "critical node-down n4; critical node-down n5; critical no-leader players; \
-                  critical too-few-replicas visits";
+    let expect = "critical node-down; critical no-leader players; critical too-few-replicas visits";
     assert_eq!(world.findings(), expect);
     let health = world.health();
-    assert_eq!(health.findings[2].subject.shards, [85, 128]);
-    assert_eq!(health.keyspaces[0].summary, "Reads and writes succeed.");
+    assert_eq!(health.findings[0].effects[0].subject.shards, [85, 128]);
+    assert_eq!(health.keyspaces[0].summary, "No recent requests.");
     assert_eq!(health.keyspaces[1].summary, "Reads and writes fail for the keys in some shards.");
 }
 

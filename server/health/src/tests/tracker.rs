@@ -44,7 +44,7 @@ impl Node {
 }
 
 fn refusing(cause: RefusalCause) -> impl Fn(&mut Counters) {
-    move |counters| _ = counters.keyspaces[0].refusals.insert(cause, 7)
+    move |counters| _ = counters.keyspaces[0].refusals.insert(cause, (7, "the error".to_owned()))
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn the_wait_for_initial_members_does_not_count_as_a_failure() {
     assert_eq!(silent_for(1, 21_000, &[]), "-member-never-started");
     assert_eq!(silent_for(1, 22_000, &[]), "");
     assert_eq!(silent_for(1, 23_000, &[]), "+critical no-leader default");
-    assert!(silent_for(1, 24_000, &[]).contains("+critical node-down n2"));
+    assert!(silent_for(1, 24_000, &[]).contains("+critical node-down"));
 }
 
 #[test]
@@ -153,4 +153,46 @@ fn keyspaces_come_and_go() {
     node.counters.keyspaces.remove(0);
     node.run(1, |counters| counters.keyspaces[0].requests[0] += 5);
     assert_eq!(rates(&node), [5]);
+}
+
+#[test]
+fn frequent_elections_are_a_finding_for_a_minute_and_stay_on_the_timeline() {
+    let mut node = Node::new();
+    let mut elect = || {
+        node.status.keyspaces[0].shards[0].replica.as_mut().unwrap().term += 1;
+        node.run(5, |_| {})
+    };
+    assert_eq!([(); 5].map(|()| elect()), ["", "", "", "", "+warning frequent-elections default"]);
+    assert_eq!(node.run(60, |_| {}), "-frequent-elections");
+    let events = assess(&[node.status.clone()], &[]).events;
+    assert_eq!(
+        events.iter().map(|event| event.kind.name()).take(3).collect::<Vec<_>>(),
+        ["resolved", "problem", "election"]
+    );
+}
+
+#[test]
+fn crashes_are_remembered_across_starts() {
+    let mut node = Node::new();
+    let mut crash = || {
+        let earlier = std::mem::take(&mut node.tracker).events().to_vec();
+        node.tracker.start("n1", node.status.unix_s, true, earlier);
+        node.run(10, |_| {})
+    };
+    assert_eq!([(); 3].map(|()| crash()), ["", "", "+warning node-crashes n1"]);
+    assert_eq!(node.run(600, |_| {}), "-node-crashes");
+}
+
+#[test]
+fn a_keyspace_claims_only_what_was_seen() {
+    let mut node = Node::new();
+    let mut summary = |reads, writes| {
+        node.run(12, |counters| {
+            (counters.keyspaces[0].reads, counters.keyspaces[0].writes) = (reads, writes);
+        });
+        assess(&[node.status.clone()], &[]).keyspaces.remove(0).summary
+    };
+    assert_eq!(summary(1, 1), "Reads and writes succeed.");
+    assert_eq!(summary(1, 0), "Reads succeed. No recent writes.");
+    assert_eq!(summary(0, 0), "No recent requests.");
 }

@@ -19,7 +19,6 @@ use quorate_http::{JSON, response, text_response};
 use quorate_redis_server::Charge;
 use quorate_types::Bytes;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 const PREFIX: &str = "/console/";
@@ -67,31 +66,25 @@ fn file(path: &str) -> Response<Bytes> {
     response
 }
 
-/// The overview as JSON in one line. It is built once for each collection of statuses.
-async fn newest(server: &Arc<Server>, is_root: bool) -> Bytes {
+/// The overview as JSON in one line. It is built once for each collection of statuses and each reader.
+async fn newest(caller: &Caller) -> Bytes {
+    let server = &caller.server;
+    let reader = caller.reader();
     let mut kept = server.overviews.0.lock().await;
     let collected = monitor::collect(server).await;
-    let encoded = match kept.take().filter(|encoded| encoded.at == collected.at) {
-        Some(encoded) => encoded,
-        None => {
-            let encode = move |server: &Server| {
-                let mut overview = Overview::of(&server.handle, &collected);
-                let for_root = monitor::json(&overview);
-                let for_others =
-                    if overview.hide_keys() { monitor::json(&overview) } else { for_root.clone() };
-                EncodedOverview { at: collected.at, for_root, for_others }
-            };
-            monitor::blocking(server, encode).await
-        }
-    };
-    let EncodedOverview { for_root, for_others, .. } = kept.insert(encoded);
-    if is_root { for_root.clone() } else { for_others.clone() }
+    kept.take_if(|encoded| encoded.at != collected.at);
+    let encoded = kept.get_or_insert(EncodedOverview { at: collected.at, by_reader: Default::default() });
+    if !encoded.by_reader.contains_key(&reader) {
+        let own = reader.clone();
+        let encode =
+            move |server: &Server| monitor::json(&Overview::of(&server.handle, &collected.view(&own)));
+        encoded.by_reader.insert(reader.clone(), monitor::blocking(server, encode).await);
+    }
+    encoded.by_reader[&reader].clone()
 }
 
 pub(crate) async fn overview(caller: Caller, _: Parts) -> Page {
-    let server = caller.server.clone();
-    let is_root = caller.is_root();
-    Page(response(StatusCode::OK, JSON, newest(&server, is_root).await))
+    Page(response(StatusCode::OK, JSON, newest(&caller).await))
 }
 
 /// An endless response with the overview once per second, as server-sent events. It ends when the user may no longer
@@ -106,7 +99,7 @@ pub fn stream(caller: Caller, charge: Charge) -> Response<Body> {
             }
             caller.check(Right::Observer).ok()?;
         }
-        let overview = newest(&caller.server, caller.is_root()).await;
+        let overview = newest(&caller).await;
         let event = Bytes::from([b"data: ", &overview[..], b"\n\n"].concat());
         // HTTP/2 keeps an event until the client reads it.
         charge.set(charge.len_bytes().max(2 * event.len()));

@@ -4,12 +4,11 @@ use super::info::Info;
 use super::timeline::{self, Lane, Role, Served};
 use quorate_driver::Handle;
 use quorate_front_end::monitor_state::Collected;
-use quorate_health::status::{DiskStatus, MemoryStatus};
+use quorate_health::status::{BackupStatus, ClientLoad, DiskStatus, KeyLoad, MemoryStatus, SlowRequest};
 use quorate_health::{Health, NodeHealth};
-use quorate_types::SharedSort;
 use schemars::JsonSchema;
 use serde::Serialize;
-use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The length of the timeline.
@@ -20,7 +19,6 @@ const SHORTEST_S: u64 = 60;
 const POINTS: u64 = 60;
 /// Current latencies cover this period.
 const RECENT_S: u64 = 5;
-const EVENTS_MAX: usize = 50;
 
 /// The state of the cluster, as one node knows it.
 #[derive(Serialize, Debug, JsonSchema)]
@@ -33,8 +31,6 @@ pub(crate) struct Overview {
     keyspaces: Vec<KeyspaceRow>,
     /// In the order of those in `health`.
     nodes: Vec<NodeRow>,
-    /// Newest first.
-    events: Vec<Event>,
 }
 
 #[derive(Serialize, Debug, JsonSchema)]
@@ -66,12 +62,12 @@ struct NodeRow {
     /// From this node; `None` for this node itself.
     round_trip_us: Option<u64>,
     clock_ahead_ms: Option<i64>,
-}
-
-#[derive(Serialize, PartialEq, Eq, Debug, JsonSchema)]
-struct Event {
-    at: u64,
-    text: String,
+    slow_requests: Vec<SlowRequest>,
+    busiest_clients: Vec<ClientLoad>,
+    /// By keyspace.
+    busiest_keys: BTreeMap<String, KeyLoad>,
+    /// `None` without a continuous backup.
+    backup: Option<BackupStatus>,
 }
 
 impl Overview {
@@ -82,19 +78,11 @@ impl Overview {
         let timeline = Timeline::of(&info);
         Overview {
             node: collected.own.name.clone(),
-            events: events(&timeline),
             keyspaces: info.keyspaces.iter().map(|name| keyspace_row(&info, name)).collect(),
             nodes: health.nodes.iter().map(|node| node_row(collected, node)).collect(),
             health,
             timeline,
         }
-    }
-
-    /// Removes the names of keys, which only root may see. Returns whether there were any.
-    pub(crate) fn hide_keys(&mut self) -> bool {
-        let has_keys = self.health.findings.iter().any(|finding| finding.key.is_some());
-        self.health.hide_keys();
-        has_keys
     }
 }
 
@@ -145,8 +133,15 @@ fn keyspace_row(info: &Info, name: &str) -> KeyspaceRow {
 fn node_row(collected: &Collected, node: &NodeHealth) -> NodeRow {
     let status = collected.others.iter().chain([&collected.own]).find(|status| status.node_id == node.id);
     let seen = collected.own.members.iter().find(|member| member.id == node.id && !member.is_suspected);
+    let keyspaces = status.iter().flat_map(|status| &status.keyspaces);
     NodeRow {
         name: node.name.clone(),
+        slow_requests: status.map(|status| status.slow_requests.clone()).unwrap_or_default(),
+        busiest_clients: status.map(|status| status.busiest_clients.clone()).unwrap_or_default(),
+        busiest_keys: keyspaces
+            .filter_map(|keyspace| Some((keyspace.name.clone(), keyspace.busiest_key.clone()?)))
+            .collect(),
+        backup: status.and_then(|status| status.backup.clone()),
         version: status.map(|status| status.version.clone()),
         memory: status.map(|status| status.memory.clone()),
         disk: status.map(|status| status.disk.clone()),
@@ -155,76 +150,12 @@ fn node_row(collected: &Collected, node: &NodeHealth) -> NodeRow {
     }
 }
 
-/// What changed in the timeline, newest first.
-fn events(timeline: &Timeline) -> Vec<Event> {
-    let mut events = Vec::new();
-    for lane in &timeline.nodes {
-        for (position, span) in lane.spans.iter().enumerate() {
-            let before = position.checked_sub(1).map(|before| &lane.spans[before].kind);
-            let text = match (&span.kind, before) {
-                (Role::Down, _) => format!("{} does not respond", lane.name),
-                (_, None) => continue,
-                (Role::Leader { leads }, before) => {
-                    let led = if let Some(Role::Leader { leads }) = before { &leads[..] } else { &[] };
-                    let new: Vec<&str> =
-                        leads.iter().filter(|name| !led.contains(name)).map(String::as_str).collect();
-                    match new[..] {
-                        [] => continue,
-                        _ => format!("{} leads {}", lane.name, new.join(", ")),
-                    }
-                }
-                (Role::Follower, Some(Role::Down)) => format!("{} responds again", lane.name),
-                (Role::Follower, _) => continue,
-            };
-            events.push(Event { at: span.from, text });
-        }
-    }
-    for lane in &timeline.keyspaces {
-        // No request is refused before a node has started.
-        for span in lane.spans.iter().skip(1).filter(|span| span.kind == Served::Refused) {
-            let text = match span.to - span.from {
-                _ if span.to > timeline.to => format!("{} refuses requests", lane.name),
-                1 => format!("{} refused requests for up to a second", lane.name),
-                seconds => format!("{} refused requests for {seconds} s", lane.name),
-            };
-            events.push(Event { at: span.from, text });
-        }
-    }
-    events.shared_sort_by_key(|event| Reverse(event.at));
-    events.truncate(EVENTS_MAX);
-    events
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{Event, Timeline, events, keyspace_row};
+    use super::keyspace_row;
     use crate::console::info::tests::{info, keyspace, sample};
     use quorate_driver::KeyspaceSample;
     use std::time::Duration;
-
-    #[test]
-    fn the_overview_says_what_happened() {
-        let leads = KeyspaceSample { leads: 1, ..keyspace("orders") };
-        let fails = KeyspaceSample { refused: 4, ..keyspace("orders") };
-        let follows = || [keyspace("orders")];
-        let info = info(&[
-            (
-                1,
-                vec![
-                    sample(1, follows()),
-                    sample(2, [fails]),
-                    sample(3, [leads.clone()]),
-                    sample(4, [leads.clone()]),
-                ],
-            ),
-            (2, vec![sample(1, [leads]), sample(4, follows())]),
-        ]);
-        let expect = [(3, "n1 leads orders"), (2, "orders refused requests for up to a second")];
-        assert_eq!(
-            events(&Timeline::of(&info)),
-            expect.map(|(at, text)| Event { at, text: text.to_owned() })
-        );
-    }
 
     #[test]
     fn rates_and_latencies_are_recent() {

@@ -36,6 +36,7 @@ pages! {
     "console.css" => "console.css": CSS,
     "overview.js" => "overview.js": JAVASCRIPT,
     "findings.js" => "findings.js": JAVASCRIPT,
+    "clients.js" => "clients.js": JAVASCRIPT,
     "shards.js" => "shards.js": JAVASCRIPT,
     "guide.html" => "guide.html": HTML,
     "guide.js" => "guide.js": JAVASCRIPT,

@@ -83,16 +83,19 @@ pub(crate) fn nodes(info: &Info) -> Vec<Lane<Role>> {
         // The node's own samples are more exact than the view of other nodes.
         let mut seconds = silent.remove(&member.id).unwrap_or_default();
         let own = info.history.get(&member.id).into_iter().flatten();
-        seconds.extend(own.map(|sample| (sample.unix_s, role(sample))));
+        seconds.extend(own.map(|sample| (sample.unix_s, role(sample, &info.keyspaces))));
         Lane { name: member.name.clone(), spans: spans(seconds) }
     };
     info.members.iter().map(lane).collect()
 }
 
-fn role(sample: &Sample) -> Role {
+/// Only the `visible` keyspaces count, which are sorted.
+fn role(sample: &Sample, visible: &[String]) -> Role {
     let led = sample.keyspaces.iter().filter(|keyspace| keyspace.leads > 0);
-    let leads: Vec<String> =
-        led.map(|keyspace| String::from_utf8_lossy(&keyspace.name).into_owned()).collect();
+    let leads: Vec<String> = led
+        .map(|keyspace| String::from_utf8_lossy(&keyspace.name).into_owned())
+        .filter(|name| visible.binary_search(name).is_ok())
+        .collect();
     if leads.is_empty() { Role::Follower } else { Role::Leader { leads } }
 }
 

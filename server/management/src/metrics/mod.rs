@@ -6,6 +6,7 @@
 mod findings;
 mod process;
 mod redis;
+mod responses;
 
 use crate::monitor;
 use http::request::Parts;
@@ -33,7 +34,12 @@ pub(super) async fn page(Caller { server, .. }: Caller, parts: Parts) -> Page {
     let users = server.default_keyspace().keyspace.local_view();
     let has_tenants =
         server.options.port != Port::Metrics && users.auth().users().any(|(_, user)| user.is_tenant());
-    if has_tenants && let Err(refusal) = Arrival::of(&parts).pass(&parts, Right::Observer).await {
+    if has_tenants
+        && let Err(refusal) = Arrival::of(&parts)
+            .pass(&parts, Right::Observer)
+            .await
+            .and_then(|caller| caller.as_observer().check(Right::Operator))
+    {
         return refusal;
     }
     Page(metrics(&server).await)
@@ -52,6 +58,7 @@ async fn metrics(server: &Arc<Server>) -> Response {
     redis::add(&mut text, &server.handle);
     sagas(&mut text, server);
     calls(&mut text, server);
+    responses::add(&mut text, &server.handle, &collected.own);
     connections(&mut text, server);
     certificates(&mut text, server);
     scrub(&mut text, server);

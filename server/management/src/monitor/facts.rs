@@ -3,26 +3,34 @@
 use super::keyspaces;
 use super::names::Names;
 use crate::jobs::{JobInfo, JobPhase};
-use quorate_driver::{BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, is_exposed};
+use quorate_driver::{
+    BackupProgress, Handle, Keyspace, KeyspaceProgress, Member, MemberState, Requester, is_exposed,
+};
 use quorate_front_end::counters::Method;
 use quorate_front_end::grpc::Code;
 use quorate_front_end::sagas::{SagaCounters, Sagas};
 use quorate_front_end::server::Server;
 use quorate_health::status::{
-    BackupStatus, CertificateStatus, ConnectionStatus, DiskStatus, KeyspaceBackup, KeyspaceStatus,
-    MemberStatus, MemoryStatus, PauseStatus, RepairWithheld, Restorable, SagaStatus, UserUsage,
+    BackupStatus, CertificateStatus, ClientName, ConnectionStatus, DiskStatus, Event, EventKind,
+    KeyspaceBackup, KeyspaceStatus, MemberStatus, MemoryStatus, PauseStatus, RepairWithheld, Restorable,
+    SagaStatus, SlowRequest, UserUsage,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
 use quorate_membership::{ClusterMetadata, Task, Withheld};
 use quorate_node::RefusalCause;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_server::{AccountUsage, Store};
-use quorate_types::SharedSort;
+use quorate_types::{Lock, SharedSort};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// A member is suspected if it has no route for this long. The failure detector is slow on a node that is cut off.
 const UNREACHABLE: Duration = Duration::from_secs(4);
+
+/// A status has this many slow requests of each kind, and the events of this many jobs.
+const SLOW_REQUESTS_MAX: usize = 10;
+const JOBS_MAX: usize = 20;
 
 fn ms(duration: Duration) -> u64 {
     duration.as_millis() as u64
@@ -52,9 +60,9 @@ pub(super) fn status(server: &Server) -> NodeStatus {
     let members = handle.members();
     let names = Names::new(&members);
     let default = server.default_keyspace().keyspace.local_view();
-    let certificates = options.certificates.iter().filter_map(|(port, acceptor)| {
-        Some(CertificateStatus { port: (*port).to_owned(), expires_unix_s: acceptor.expires_at()?.as_secs() })
-    });
+    let certificates = certificates(server, &members);
+    let mut start_obstacles = options.monitor.start_obstacles.hold().clone();
+    start_obstacles.extend(options.certificates.iter().filter_map(|(_, acceptor)| acceptor.file_error()));
     let failure = handle.failure().borrow().as_ref().map(ToString::to_string);
     let of_keyspace = |keyspace: Keyspace| keyspaces::status(handle, &keyspace, default.members(), &names);
     NodeStatus {
@@ -89,11 +97,91 @@ pub(super) fn status(server: &Server) -> NodeStatus {
             max: options.connections.max() as u64,
             open_files_max: Process::current().open_file_limit(),
         },
-        certificates: certificates.collect(),
+        certificates,
+        start_obstacles,
+        settings: settings(server),
+        events: job_events(default.members(), handle.unix_s()),
+        slow_requests: slow_requests(handle, SLOW_REQUESTS_MAX),
         sagas: options.sagas.as_ref().map(sagas).unwrap_or_default(),
         backup: handle.backup_progress().map(backup),
         ..NodeStatus::default()
     }
+}
+
+fn certificates(server: &Server, members: &[Member]) -> Vec<CertificateStatus> {
+    let own = members.iter().filter(|member| member.id == server.handle.node_id());
+    let urls = own.flat_map(|member| &member.client_urls).filter_map(|url| url.parse::<http::Uri>().ok());
+    let secure = urls.filter(|url| url.scheme_str() == Some("https"));
+    let hosts: Vec<String> =
+        secure.filter_map(|url| Some(url.host()?.trim_matches(['[', ']']).to_owned())).collect();
+    let mut certificates = Vec::new();
+    for (port, acceptor) in &server.options.certificates {
+        let Some(expires_at) = acceptor.expires_at() else { continue };
+        // A wrong certificate for peers shows as broken links.
+        let missing_hosts =
+            if *port == "clients" && !acceptor.is_valid_for_any(&hosts) { hosts.clone() } else { Vec::new() };
+        certificates.push(CertificateStatus {
+            port: (*port).to_owned(),
+            expires_unix_s: expires_at.as_secs(),
+            missing_hosts,
+        });
+    }
+    certificates
+}
+
+fn settings(server: &Server) -> BTreeMap<String, String> {
+    let handle = &server.handle;
+    let timing = handle.timing();
+    let off = || "off".to_owned();
+    let all = [
+        ("heartbeat-ms", ms(timing.heartbeat).to_string()),
+        ("election-ms", ms(timing.election_min).to_string()),
+        ("lease-read-drift-ppm", timing.lease_read_drift_ppm.map_or_else(off, |ppm| ppm.to_string())),
+        ("repair-after", handle.repair_after().map_or_else(off, |after| format!("{after:?}"))),
+        ("auto-compaction-retention", format!("{:?}", handle.auto_compaction()).to_lowercase()),
+        ("quota-backend-bytes", handle.quota().len_bytes.to_string()),
+        ("max-request-bytes", server.options.max_request_len_bytes.to_string()),
+        (
+            "listen-redis",
+            handle
+                .redis_address(handle.node_id())
+                .filter(|address| !address.is_empty())
+                .map_or_else(off, |_| "on".to_owned()),
+        ),
+        ("max-txn-ops", server.options.txn_operations_max.to_string()),
+    ];
+    all.map(|(flag, value)| (flag.to_owned(), value)).into()
+}
+
+fn job_events(metadata: &ClusterMetadata, now_s: u64) -> Vec<Event> {
+    let event = |job: JobInfo| Event {
+        unix_s: if job.phase.has_ended() { job.advanced_s } else { job.started_s },
+        kind: EventKind::Job,
+        topic: job.id.to_string(),
+        text: format!("Job {} ({}): {}.", job.id, job.summary, job.phase.name()),
+        keyspaces: job.keyspaces,
+    };
+    let newest = metadata.jobs.iter().rev().take(JOBS_MAX).map(|(id, job)| JobInfo::of(metadata, *id, job));
+    newest.map(event).filter(|event| event.unix_s + quorate_health::EVENTS_KEPT_S >= now_s).collect()
+}
+
+fn client_name(Requester { address, user, keyspace }: Requester) -> ClientName {
+    ClientName { address, user, keyspace }
+}
+
+/// Up to `count` that were slow themselves, and as many that have waited. The newest comes first.
+pub(crate) fn slow_requests(handle: &Handle, count: usize) -> Vec<SlowRequest> {
+    let shown = |request: quorate_driver::SlowRequest| SlowRequest {
+        unix_s: request.unix_ms.unsigned_abs() / 1000,
+        command: request.command.to_owned(),
+        key: request.key,
+        client: client_name(request.requester),
+        took_us: request.took.as_micros() as u64,
+        executed_us: request.executed.as_micros() as u64,
+        cause: request.cause.name().to_owned(),
+        len_bytes: request.len_bytes as u64,
+    };
+    handle.meters().clients.slow_requests(count).into_iter().map(shown).collect()
 }
 
 fn backup(progress: BackupProgress) -> BackupStatus {
@@ -157,6 +245,7 @@ fn of_members(
             silent_ms: link.map_or(0, |link| ms(link.silent_for)),
             via: link.and_then(|link| link.via).map(|id| names.of(id)),
             shut_down_ms: shutdowns.get(&member.id).copied().map(ms),
+            late_round_trips: 0,
             round_trip_us: round_trip_us.filter(|us| *us > 0),
             clock_ahead_ms: clocks_ahead_ms.get(&member.id).copied(),
             client_urls: member.client_urls,
@@ -223,11 +312,18 @@ fn saga_status(keyspace: String, counters: &SagaCounters) -> SagaStatus {
 /// The counters for the keyspaces in `status`. The catalog may have changed since then.
 pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
     let refused = server.options.connections.take_refused() as usize;
-    server.default_keyspace().keyspace.count_refusals(RefusalCause::Connections, refused);
+    server.default_keyspace().keyspace.count_errors(
+        "connect",
+        RefusalCause::Connections,
+        refused,
+        "the connection was closed",
+    );
     let of_keyspace = |reported: &KeyspaceStatus| match server.handle.keyspace(&reported.name) {
         Some(keyspace) if keyspace.id() == reported.declaration.id => KeyspaceCounters {
             requests: keyspace.request_counts(),
-            refusals: keyspace.take_refusals(),
+            refusals: keyspace.responses().take_refusals(),
+            reads: keyspace.responses().reads.swap(0, Ordering::Relaxed),
+            writes: keyspace.responses().writes.swap(0, Ordering::Relaxed),
             sampled_keys: keyspace.take_sampled_keys(),
         },
         _ => KeyspaceCounters { requests: vec![0; reported.shards.len()], ..KeyspaceCounters::default() },
@@ -235,8 +331,13 @@ pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
     let syncs = server.handle.meters().log_sync.counted();
     let mut handled = server.counters.all_handled();
     let backups = handled.find(|(method, code, _)| (*method, *code) == (Method::Snapshot, Code::Ok));
+    let (segments, retransmitted) = quorate_os::tcp_segments().unwrap_or_default();
+    let clients = server.handle.meters().clients.take_requests().into_iter();
     Counters {
         syncs: syncs.count,
+        segments,
+        retransmitted,
+        clients: clients.map(|(client, requests)| (client_name(client), requests)).collect(),
         sync_us: syncs.sum.as_micros() as u64,
         backups: backups.map_or(0, |(_, _, count)| count),
         keyspaces: status.keyspaces.iter().map(of_keyspace).collect(),

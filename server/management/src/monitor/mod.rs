@@ -7,9 +7,11 @@ mod facts;
 mod keyspaces;
 mod names;
 
+pub(crate) use facts::slow_requests;
+
 use quorate_front_end::monitor_state::Collected;
 use quorate_front_end::server::Server;
-use quorate_health::{Change, Finding, NodeStatus, assess};
+use quorate_health::{Change, Finding, NodeStatus};
 use quorate_types::{Bytes, Lock};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -34,6 +36,7 @@ pub(crate) async fn observe(server: Arc<Server>) {
 fn observe_once(server: &Server) {
     let mut status = facts::status(server);
     let counters = facts::take_counters(server, &status);
+    log_unexpected_errors(&status, &counters);
     let changes = server.options.monitor.tracker.hold().observe(&mut status, counters);
     for change in changes {
         match change {
@@ -54,6 +57,20 @@ fn observe_once(server: &Server) {
     }
     let encoded = OnceLock::new();
     server.handle.publish_status(Arc::new(move || encoded.get_or_init(|| json(&status)).clone()));
+}
+
+/// Writes at most one line each second for each keyspace. Errors with a known cause are logged as findings.
+fn log_unexpected_errors(status: &NodeStatus, counters: &quorate_health::Counters) {
+    for (keyspace, counters) in status.keyspaces.iter().zip(&counters.keyspaces) {
+        if let Some((requests, error)) = counters.refusals.get(&quorate_node::RefusalCause::Internal) {
+            tracing::error!(
+                keyspace = keyspace.name,
+                requests,
+                error,
+                "requests have failed with an unexpected error"
+            );
+        }
+    }
 }
 
 fn current(server: &Server) -> NodeStatus {
@@ -80,14 +97,10 @@ pub(crate) async fn collect_within(server: &Arc<Server>, max_age: Duration) -> A
     }
     let encoded = server.handle.member_statuses().await;
     let collected = blocking(server, move |server| {
-        let mut all: Vec<NodeStatus> =
-            encoded.iter().filter_map(|json| serde_json::from_slice(json).ok()).collect();
-        all.push(current(server));
-        let health = assess(&all, &[]);
-        let own = all.pop().expect("it was added");
-        Collected { at: Instant::now(), own, others: all, health }
+        let others = encoded.iter().filter_map(|json| serde_json::from_slice(json).ok()).collect();
+        Collected::new(Instant::now(), current(server), others)
     });
-    newest.insert(Arc::new(collected.await)).clone()
+    newest.insert(collected.await).clone()
 }
 
 pub(crate) fn json(value: &impl serde::Serialize) -> Bytes {

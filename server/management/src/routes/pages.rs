@@ -3,8 +3,8 @@
 use crate::console::STREAM;
 use crate::console::overview::Overview;
 use crate::locks::LockList;
+use crate::status::SlowRequests;
 use quorate_driver::AuditRecord;
-use quorate_front_end::slow_log::SlowRequests;
 use quorate_health::{Health, NodeStatus};
 use quorate_http::{Content, ErrorCode, OPENAPI, Operation, Routes, Topic, json_of};
 

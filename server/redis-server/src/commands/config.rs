@@ -20,6 +20,8 @@ type Apply = fn(&Port, u64);
 enum Change {
     /// A number.
     Number(Apply),
+    /// A number, or -1 for none.
+    Limit(Apply),
     /// A number of clients, each of which needs a file descriptor.
     Clients(Apply),
     /// A number of bytes.
@@ -84,7 +86,7 @@ static SETTINGS: [Setting; 37] = [
     setting("hash-max-ziplist-entries", fixed::<512>, Change::Layout),
     setting("hash-max-ziplist-value", fixed::<64>, Change::Layout),
     setting("latency-monitor-threshold", fixed::<0>, Change::Refused("see the node's metrics for latencies")),
-    setting("latency-tracking", |_, _| yes(false), Change::Refused("see the node's metrics for latencies")),
+    setting("latency-tracking", |_, _| yes(true), Change::Never),
     setting("list-compress-depth", fixed::<0>, Change::Layout),
     setting("list-max-listpack-size", fixed::<-2>, Change::Layout),
     setting("list-max-ziplist-size", fixed::<-2>, Change::Layout),
@@ -101,8 +103,10 @@ static SETTINGS: [Setting; 37] = [
     setting("set-max-intset-entries", fixed::<512>, Change::Layout),
     setting("set-max-listpack-entries", fixed::<128>, Change::Layout),
     setting("set-max-listpack-value", fixed::<64>, Change::Layout),
-    setting("slowlog-log-slower-than", fixed::<-1>, Change::Refused("slow calls are in the node's log")),
-    setting("slowlog-max-len", fixed::<0>, Change::Refused("slow calls are in the node's log")),
+    setting("slowlog-log-slower-than", |state, _| state.port.config.slow_log.slower_than_us.load(Ordering::Relaxed).cast_signed().to_string(),
+        Change::Limit(|port, value| port.config.slow_log.slower_than_us.store(value, Ordering::Relaxed))),
+    setting("slowlog-max-len", |state, _| state.port.config.slow_log.len_max.load(Ordering::Relaxed).to_string(),
+        Change::Number(|port, value| port.config.slow_log.len_max.store(value, Ordering::Relaxed))),
     setting("stream-node-max-bytes", fixed::<4096>, Change::Layout),
     setting("stream-node-max-entries", fixed::<100>, Change::Layout),
     setting("tcp-keepalive", |state, _| changeable(state).keepalive_s.load(Ordering::Relaxed).to_string(),
@@ -181,6 +185,10 @@ fn number(port: &Port, setting: &Setting, value: &Bytes) -> Result<(Apply, u64),
             Err(refused(setting, "can't set immutable config"))
         }
         Change::Refused(why) => Err(refused(setting, why)),
+        Change::Limit(apply) => match parse_integer(value) {
+            Some(number @ -1..) => Ok((apply, number.cast_unsigned())),
+            _ => Err(refused(setting, "argument must be an integer of at least -1")),
+        },
         Change::Size(apply) => match parse_memory_size(value) {
             Some(number) => Ok((apply, number)),
             None => Err(refused(setting, "argument must be a memory value")),

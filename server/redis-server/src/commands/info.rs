@@ -41,7 +41,7 @@ fn for_people(size: u64) -> String {
 type Section = fn(&ConnectionState, &Info, &mut Lines);
 
 /// In the order of the output.
-const SECTIONS: [(&str, Section); 11] = [
+const SECTIONS: [(&str, Section); 12] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -51,6 +51,7 @@ const SECTIONS: [(&str, Section); 11] = [
     ("CPU", processor),
     ("Commandstats", |state, _, lines| lines.0 += &state.port.statistics.lines()),
     ("Errorstats", |state, _, lines| lines.0 += &state.port.statistics.error_lines()),
+    ("Latencystats", |state, _, lines| lines.0 += &state.port.statistics.latency_lines()),
     ("Cluster", |state, _, lines| {
         lines.put("cluster_enabled", u8::from(state.port.config.redirects));
     }),
@@ -65,10 +66,10 @@ pub(crate) fn info(state: &ConnectionState, info: &Info, arguments: &[Bytes]) ->
     let has_all = is_any(&["all", "everything"]);
     let mut text = String::new();
     for (name, write_section) in SECTIONS {
-        if state.is_tenant && ["CPU", "Commandstats", "Errorstats"].contains(&name) {
+        if state.is_tenant && ["CPU", "Commandstats", "Errorstats", "Latencystats"].contains(&name) {
             continue;
         }
-        let is_included = has_all || (has_default && name != "Commandstats");
+        let is_included = has_all || (has_default && !["Commandstats", "Latencystats"].contains(&name));
         if is_included || wanted.iter().any(|wanted| is(wanted, name)) {
             if !text.is_empty() {
                 text += "\r\n";

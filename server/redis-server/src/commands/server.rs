@@ -49,7 +49,7 @@ pub(crate) fn role(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
     Reply::Array(vec![Reply::text("slave"), text(host), Reply::Integer(port.into()), Reply::text(link), own])
 }
 
-/// An empty list, for data that is not recorded: slow commands, latency events, modules.
+/// An empty list, for data that is not recorded: latency events, modules.
 pub(crate) fn nothing(_: &mut ConnectionState, _: &[Bytes]) -> Reply {
     Reply::Array(Vec::new())
 }
@@ -67,11 +67,6 @@ pub(crate) fn latencies(state: &mut ConnectionState, arguments: &[Bytes]) -> Rep
     state.port.statistics.histograms(&arguments[2..])
 }
 
-/// Accepts a command that has no effect.
-pub(crate) fn accepted(_: &mut ConnectionState, _: &[Bytes]) -> Reply {
-    Reply::OK
-}
-
 /// `REPLCONF`: how the client wants to replicate. Only a Redis names the port that it listens on.
 pub(crate) fn replconf(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
     let (pairs, []) = arguments[1..].as_chunks::<2>() else { return super::syntax_error() };
@@ -84,4 +79,30 @@ pub(crate) fn replconf(state: &mut ConnectionState, arguments: &[Bytes]) -> Repl
 /// `ACL WHOAMI`.
 pub(crate) fn whoami(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
     Reply::Bulk(state.connected().seen().user.clone().into())
+}
+
+/// The user whose slow commands a client sees. `None`: those of all.
+fn visible_user(state: &ConnectionState) -> Option<Option<crate::store::Login>> {
+    (!state.is_administrator).then(|| state.connected().seen().login.clone())
+}
+
+pub(crate) fn slowlog_get(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
+    let count = match &arguments[2..] {
+        [] => 10,
+        [count] => match quorate_resp::parse_integer(count) {
+            Some(count @ -1..) => usize::try_from(count).unwrap_or(usize::MAX),
+            _ => return Reply::error("ERR count should be greater than or equal to -1"),
+        },
+        _ => return super::syntax_error(),
+    };
+    Reply::Array(state.port.config.slow_log.newest(visible_user(state).as_ref(), count))
+}
+
+pub(crate) fn slowlog_len(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
+    Reply::Integer(state.port.config.slow_log.newest(visible_user(state).as_ref(), usize::MAX).len() as i64)
+}
+
+pub(crate) fn slowlog_reset(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
+    state.port.config.slow_log.reset(visible_user(state).as_ref());
+    Reply::OK
 }

@@ -85,6 +85,8 @@ pub(crate) struct Connection<S: Store, T> {
     is_now_fresh: bool,
     /// How long its own commands, such as `PUBLISH`, have taken since it let other connections run.
     busy_time: Duration,
+    /// The number of errors since the last success.
+    errors_in_a_row: u32,
 }
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
@@ -112,6 +114,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             now: Instant::now(),
             is_now_fresh: false,
             busy_time: Duration::ZERO,
+            errors_in_a_row: 0,
         };
         connection.begin_session();
         connection
@@ -645,17 +648,22 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
-    /// Counts an error. If the reason is that this node is cut off, the connection ends after the requests that it has
-    /// received.
-    fn note_reply(&self, reply: &Reply) {
+    /// Counts an error. If the reason is that this node is cut off, the connection may end after the requests that it
+    /// has received.
+    fn note_reply(&mut self, reply: &Reply) {
         if !reply.is_error() {
+            self.errors_in_a_row = 0;
             return;
         }
+        self.errors_in_a_row = self.errors_in_a_row.saturating_add(1);
         self.state.port.statistics.replied(reply);
         let connected = self.state.connected();
         if outages::may_explain(reply) && !connected.is_ending() && self.store.is_cut_off(self.state.database)
         {
-            connected.end();
+            let can_read = !outages::waits_in_vain(&connected.seen(), &self.store);
+            if !can_read || self.errors_in_a_row >= outages::ERRORS_IN_A_ROW_MAX {
+                connected.end();
+            }
         }
     }
 

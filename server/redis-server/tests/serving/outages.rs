@@ -60,3 +60,18 @@ fn a_node_in_a_minority_does_not_claim_the_slots() {
         server.connect().check(request, "-CLUSTERDOWN this node reaches no majority");
     }
 }
+
+#[test]
+fn a_connection_that_can_still_read_ends_only_if_it_gets_nothing_but_errors() {
+    let (server, cut_off) = start(Duration::MAX);
+    let mut client = server.connect();
+    client.check("SELECT 1\r\n", "+OK\r\n");
+    cut_off();
+    let refusal = format!("-{}\r\n", CommandFailure::from(RequestFailure::NoLeader));
+    for _ in 0..20 {
+        client.check("INCR a\r\n", &refusal);
+        client.check("GET a\r\n", "$-1\r\n");
+    }
+    (0..8).for_each(|_| client.check("INCR a\r\n", &refusal));
+    assert_eq!(client.rest(), "");
+}

@@ -255,3 +255,21 @@ fn foreign(dir: &Path, found: &str) -> String {
         )
     }
 }
+
+/// Checks that a running node could start again with its directory. Writes nothing.
+///
+/// # Errors
+/// What is wrong, as a part of a sentence.
+pub fn check_data_dir(dir: &Path) -> Result<(), String> {
+    /// A node creates files whenever it flushes or merges.
+    const FREE_INODES_MIN: u64 = 500;
+    for path in [dir.to_owned(), dir.join(IDENTITY_FILE), dir.join("log")] {
+        let access = rustix::fs::access(&path, rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK);
+        access.map_err(|error| format!("cannot write to {}: {error}", path.display()))?;
+    }
+    // Some file systems have no fixed number.
+    match rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_files > 0 && disk.f_favail < FREE_INODES_MIN) {
+        Some(disk) => Err(format!("the disk of {} has only {} free inodes", dir.display(), disk.f_favail)),
+        None => Ok(()),
+    }
+}

@@ -461,6 +461,9 @@ impl Applier {
             let waited = self.clock.instant(now).saturating_duration_since(job.sent_at);
             self.shared.meters.pressure.apply_queue.note(waited);
             self.shared.meters.applied(took);
+        } else if took >= Duration::from_millis(10) {
+            // Other requests have waited for this step.
+            self.shared.meters.pressure.apply.note(took);
         }
         if replaces {
             hosted.group.set_reloading(false);

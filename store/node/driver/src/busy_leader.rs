@@ -148,7 +148,7 @@ impl BusyLeader {
     }
 
     fn respond(&self, origin: Origin, body: ShardResponse) {
-        let response = Ok(RedisResponse { body, seen: LogIndex(0) });
+        let response = Ok(RedisResponse::new(body, LogIndex(0)));
         match origin {
             Origin::Here(sequence) => {
                 self.shared.waiters.complete_all(vec![(sequence, Completion::of_redis(response))]);
@@ -221,6 +221,10 @@ impl Supervisor for BusyLeader {
 }
 
 impl ScriptSupervisor for BusyLeader {
+    fn now(&self) -> quorate_types::Time {
+        self.clock.now()
+    }
+
     fn begin(&self, origin: Origin, others: Option<VecDeque<RedisRequest>>) {
         self.supervise(origin, others, SHORT_MAX);
     }

@@ -144,7 +144,7 @@ impl Handle {
         let default = self.default_keyspace();
         let deadline = Instant::now() + self.timing().request_timeout();
         let wanted = default
-            .fresh_view(Freshness::Linearizable, RequestOptions::default())
+            .view(Freshness::Linearizable, RequestOptions::default())
             .await?
             .members()
             .catalog
@@ -269,7 +269,7 @@ impl Handle {
         let turn = timeout_at(deadline, self.inner.changing.lock()).await;
         let _turn = turn.map_err(|_| RequestFailure::Overloaded)?;
         loop {
-            let view = default.fresh_view(Freshness::Linearizable, RequestOptions::default()).await?;
+            let view = default.view(Freshness::Linearizable, RequestOptions::default()).await?;
             let version = view.members().catalog.version;
             let (result, change) = self.with_cluster(view.members().clone(), |cluster| plan(cluster))?;
             let Some(change) = change else { return Ok((result, version)) };

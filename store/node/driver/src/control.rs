@@ -85,7 +85,7 @@ impl Handle {
             }
             Work::View { keyspace } => {
                 let keyspace = self.for_job(keyspace)?;
-                Outcome::View(keyspace.fresh_view(Freshness::Linearizable, RequestOptions::default()).await?)
+                Outcome::View(keyspace.view(Freshness::Linearizable, RequestOptions::default()).await?)
             }
             Work::Write { keyspace, command } => {
                 Outcome::Written(write(&self.for_job(keyspace)?, *command).await?)

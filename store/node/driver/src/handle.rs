@@ -104,6 +104,12 @@ pub struct LogCounters {
 }
 
 impl Handle {
+    /// Whether the last run of this node has ended without a clean shutdown.
+    #[must_use]
+    pub fn has_crashed(&self) -> bool {
+        self.inner.shared.has_crashed.load(Ordering::Relaxed)
+    }
+
     /// The audit log, which front ends write.
     #[must_use]
     pub fn audit(&self) -> &AuditLog {

@@ -264,10 +264,8 @@ impl Keyspace {
         options: RequestOptions,
     ) -> Result<WriteResult, RequestFailure> {
         let traced = self.begin_step(options);
-        let begun_at = self.node.clock.now();
         let trace = traced.map(|(context, _)| context);
         let response = self.execute_traced(Envelope { trace, ..envelope.into() }, options).await;
-        self.count(self.node.clock.now().since(begun_at), 1, response.as_ref().err().copied());
         self.end_step(options, "write", traced, response.as_ref().err().copied());
         response
     }
@@ -323,17 +321,6 @@ impl Keyspace {
     /// # Errors
     /// [`RequestFailure`]; nothing was read.
     pub async fn view(
-        &self,
-        freshness: Freshness,
-        options: RequestOptions,
-    ) -> Result<Arc<View>, RequestFailure> {
-        let begun_at = self.node.clock.now();
-        let view = self.fresh_view(freshness, options).await;
-        self.count(self.node.clock.now().since(begun_at), 1, view.as_ref().err().copied());
-        view
-    }
-
-    pub(crate) async fn fresh_view(
         &self,
         freshness: Freshness,
         options: RequestOptions,

@@ -1,21 +1,21 @@
 //! Measured durations on this node, for operators.
 
+use crate::client_meters::ClientMeters;
 use crate::peer_clock::PeerClock;
 use crate::publish_order::PublishOrder;
+use crate::responses::Responses;
 use crate::usage::Usage;
-use crate::wait_times::{Cause, Pressure};
-use quorate_node::RefusalCause;
+use crate::wait_times::Pressure;
 use quorate_types::{Histogram, Lock, NodeId};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 /// A batch of entries that takes longer to apply is slow, as in etcd.
 pub const SLOW_APPLY: Duration = Duration::from_millis(100);
 /// A linearizable read that takes longer to confirm is slow. etcd repeats the request after this time.
 pub const SLOW_READ: Duration = Duration::from_millis(500);
-const SLOW_REQUESTS_MAX: usize = 100;
 
 /// All measurements of a node.
 pub struct Meters {
@@ -29,51 +29,20 @@ pub struct Meters {
     pub slow_applies: AtomicU64,
     /// The number of linearizable reads that took longer than 500 ms to confirm, or were not confirmed.
     pub slow_reads: AtomicU64,
-    pub slow_requests: SlowRequests,
+    pub clients: ClientMeters,
     pub traffic: Arc<Traffic>,
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
 }
 
-/// The requests to a shard. Refusals, keys and usage are those of the whole keyspace, if this is its first shard.
+/// The requests to a shard. Responses, keys and usage are those of the whole keyspace, if this is its first shard.
 #[derive(Default)]
 pub(crate) struct Activity {
     pub requests: AtomicU64,
     /// Of the clients of all nodes, as far as this one executes them.
     pub load: crate::load_meter::LoadMeter,
-    pub refusals: [AtomicU64; RefusalCause::ALL.len()],
+    pub responses: OnceLock<Box<Responses>>,
     pub keys: Mutex<Vec<(u32, String)>>,
     pub usage: Usage,
-}
-
-/// A request that took long.
-#[derive(Clone, Debug)]
-pub struct SlowRequest {
-    pub at: SystemTime,
-    /// The gRPC method, or the Redis command.
-    pub method: &'static str,
-    pub took: Duration,
-    pub cause: Cause,
-    /// The length of request and response together.
-    pub len_bytes: usize,
-}
-
-/// The last slow requests of clients.
-#[derive(Default)]
-pub struct SlowRequests(Mutex<VecDeque<SlowRequest>>);
-
-impl SlowRequests {
-    /// Removes the oldest one if there are too many.
-    pub fn add(&self, request: SlowRequest) {
-        let mut recent = self.0.hold();
-        recent.truncate(SLOW_REQUESTS_MAX - 1);
-        recent.push_front(request);
-    }
-
-    /// The newest comes first.
-    #[must_use]
-    pub fn recent(&self) -> Vec<SlowRequest> {
-        self.0.hold().iter().cloned().collect()
-    }
 }
 
 #[derive(Default)]
@@ -112,7 +81,7 @@ impl Meters {
             pressure: Pressure::new(),
             slow_applies: AtomicU64::new(0),
             slow_reads: AtomicU64::new(0),
-            slow_requests: SlowRequests::default(),
+            clients: ClientMeters::default(),
             traffic: Arc::default(),
             round_trips: Mutex::default(),
         }

@@ -10,7 +10,6 @@
 
 use crate::keyspace::Keyspace;
 use crate::usage::{NS_PER_S, Usage};
-use quorate_node::RefusalCause;
 use quorate_types::{GroupId, OverQuota};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -90,9 +89,8 @@ impl Keyspace {
         self.usage().add_session_request(self.node.clock.now(), rate, closes)
     }
 
-    /// Counts requests that were over a quota, and waits until their client should learn it.
+    /// Waits until a client should learn that its requests were over a quota.
     pub async fn pace_refusal(&self, requests: usize) {
-        self.count_refusals(RefusalCause::Quota, requests.max(1));
         // The commands of a pipeline are much cheaper to refuse than single ones.
         let cost_ns = REFUSAL_INTERVAL_NS * (1 + requests as u64 / 16);
         let wait_ns = self.usage().refusals.add(self.node.clock.now().0, cost_ns, REFUSAL_WAIT_MAX_NS);

@@ -346,6 +346,8 @@ pub struct NodeShared {
     pub log_persisted_bytes: AtomicU64,
     pub log_disk_bytes: AtomicU64,
     pub integrity: Integrity,
+    /// Whether the last run has ended without a clean shutdown.
+    pub has_crashed: AtomicBool,
     /// Syncs of the write-ahead log since the start.
     pub log_syncs: AtomicU64,
     /// Checks the free space on the disk.
@@ -397,6 +399,7 @@ impl NodeShared {
             log_persisted_bytes: AtomicU64::new(0),
             log_disk_bytes: AtomicU64::new(0),
             integrity: Integrity::default(),
+            has_crashed: AtomicBool::new(false),
             log_syncs: AtomicU64::new(0),
             disk_space: DiskSpace::new(config.data_dir.as_deref(), config.storage, monitor.clone()),
             defragmenting: Arc::default(),

@@ -153,6 +153,7 @@ fn start_as(
         crash_loop::record_skipped(&config, opened.catalog.declarations(), disk.as_ref(), &crash_recovery)?;
     }
     let shared = Arc::new(NodeShared::new(&config, own.me, clock, &mut seeds));
+    shared.has_crashed.store(crash_recovery.has_crashed, std::sync::atomic::Ordering::Relaxed);
     engine.into_iter().for_each(|engine| drop(shared.integrity.engine.set(engine)));
     *shared.integrity.report.hold() = ScrubReport {
         last: history.scrubbed,

@@ -98,6 +98,8 @@ quorate_types::named! {
     /// The reason for a slow request.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Cause (name) {
+        /// The request itself needed the time.
+        Execution = "execution",
         Disk = "disk",
         Network = "network",
         /// This node has too little CPU time.

@@ -2,12 +2,12 @@
 
 use crate::replica::Replica;
 use quorate_consensus::raft::{CatchUp, Configuration, Role};
-use quorate_types::{GroupId, LogIndex, NodeId, Term};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 quorate_types::named! {
-    /// Why a node could not execute a request, although its client did nothing wrong. The text completes "because".
+    /// Why a request got an error. The text completes "because".
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "kebab-case")]
     pub enum RefusalCause (text) {
@@ -21,6 +21,35 @@ quorate_types::named! {
         Memory = "there was no memory for them",
         Quota = "they exceeded the quota",
         Connections = "too many connections were open",
+        Unavailable = "the data was not available",
+        Internal = "of an unexpected error",
+        ReadOnly = "it is read-only",
+        NoKeyspace = "their keyspace does not exist",
+        Client = "they were invalid or not permitted",
+    }
+}
+
+impl RefusalCause {
+    /// Whether only the client can avoid the error.
+    #[must_use]
+    pub fn is_of_client(self) -> bool {
+        matches!(self, RefusalCause::NoKeyspace | RefusalCause::Client)
+    }
+}
+
+impl From<RequestFailure> for RefusalCause {
+    fn from(failure: RequestFailure) -> RefusalCause {
+        match failure {
+            RequestFailure::NoLeader | RequestFailure::NoMajority => RefusalCause::NoLeader,
+            RequestFailure::NotApplied | RequestFailure::TimedOut => RefusalCause::Timeout,
+            RequestFailure::TooFewReplicas => RefusalCause::TooFewReplicas,
+            RequestFailure::Loading => RefusalCause::Loading,
+            RequestFailure::Overloaded => RefusalCause::Overloaded,
+            RequestFailure::DiskFailed | RequestFailure::Corrupt => RefusalCause::NodeFailed,
+            RequestFailure::Stopped | RequestFailure::Fenced => RefusalCause::Unavailable,
+            RequestFailure::NoKeyspace => RefusalCause::NoKeyspace,
+            RequestFailure::ReadOnly => RefusalCause::ReadOnly,
+        }
     }
 }
 

@@ -105,8 +105,8 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "majority-killed",
         cause: |nodes| nodes.kill(&[1, 2]),
-        findings: &["no-leader critical keyspace=default", "node-down critical node=n2"],
-        related: &["node-down node=n3", "node-down node=n2", "no-leader", "node-cut-off node=n1"],
+        findings: &["no-leader critical keyspace=default", "node-down critical"],
+        related: &["node-down", "no-leader", "node-cut-off node=n1"],
         check: is_unhealthy,
         ..BASE
     },
@@ -277,7 +277,7 @@ pub static FAULTS: &[Fault] = &[
         name: "shards-without-leader",
         setup: Setup { count: 5, config: PLAYERS, ..Setup::THREE },
         cause: |nodes| nodes.kill(&[3, 4]),
-        findings: &["no-leader critical keyspace=players", "node-down critical node=n4"],
+        findings: &["no-leader critical keyspace=players", "node-down critical"],
         related: &["node-down node=n4", "node-down node=n5"],
         check: is_unhealthy,
         ..BASE
@@ -286,7 +286,7 @@ pub static FAULTS: &[Fault] = &[
         name: "too-few-replicas",
         setup: Setup { count: 5, config: VISITS, ..Setup::THREE },
         cause: |nodes| nodes.kill(&[3, 4]),
-        findings: &["too-few-replicas critical keyspace=visits", "node-down critical node=n4"],
+        findings: &["too-few-replicas critical keyspace=visits", "node-down critical"],
         related: &["node-down node=n4", "node-down node=n5"],
         ..BASE
     },

@@ -111,13 +111,14 @@ fn is_shown(fault: &Fault, nodes: &Nodes, health: &Health) -> Outcome {
         return Err("there is an unrelated finding".to_owned());
     }
     for pattern in fault.findings {
-        let finding = health.findings.iter().find(|finding| matches(pattern, finding));
+        let finding = health.with_effects().find(|finding| matches(pattern, finding));
         let finding = finding.ok_or_else(|| format!("`{pattern}` is missing"))?;
         let anchor = finding.guide.strip_prefix("operating/health.md#");
         if !anchor.is_some_and(|anchor| GUIDE.contains(&format!("\n### {anchor}\n"))) {
             return Err(format!("there is no section {}", finding.guide));
         }
-        if !samples(nodes)?.iter().any(|sample| sample == &brief(finding)) {
+        // An effect raises no alert of its own.
+        if health.findings.contains(finding) && !samples(nodes)?.contains(&brief(finding)) {
             return Err(format!("the metric lacks `{}`", brief(finding)));
         }
     }

@@ -234,7 +234,7 @@ impl<'a> RedisFrontEnd<'a> {
         }
         if let Some(((request, call), routed)) = call.zip(routed) {
             let input = match response {
-                Ok(RedisResponse { body, seen }) => router::Input::Response { call, body, seen },
+                Ok(RedisResponse { body, seen, .. }) => router::Input::Response { call, body, seen },
                 Err(failure) => router::Input::Failed { call, failure },
             };
             self.step(request, routed, input);

@@ -56,9 +56,7 @@ impl Keyspace {
             return Err(pending(Progress::AwaitsTurn));
         }
         let response = self.execute_inline(begun_at, request, session).map_err(pending)?;
-        let took = arrived_at.elapsed();
-        self.count(took, request.commands().len() - self.count_refusals_in(&response), None);
-        Ok((response, took))
+        Ok((response, arrived_at.elapsed()))
     }
 
     #[inline]

@@ -12,7 +12,7 @@ use crate::waiters::Completion;
 pub use inline::{Pending, SessionPosition};
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Level};
 use quorate_node::{Input, Quorum, RedisResponse, RedisStatus, ReplicaStatus};
-use quorate_redis_data::{Command, DatabaseSize, Request, Response, ShardResponse, ShardUsage};
+use quorate_redis_data::{DatabaseSize, Request, Response, ShardResponse, ShardUsage};
 use quorate_resp::Reply;
 use quorate_router::Retry;
 use quorate_router::{
@@ -48,6 +48,8 @@ pub struct RedisOptions<'a> {
     pub unblocked: Option<oneshot::Receiver<()>>,
     /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards.
     pub only_shards: Option<Vec<usize>>,
+    /// The node adds how long shards with a leader have executed the request, without any wait.
+    pub executed: Duration,
 }
 
 impl RedisOptions<'_> {
@@ -104,10 +106,21 @@ impl Keyspace {
         request: Request,
         mut options: RedisOptions<'_>,
     ) -> Result<RoutedResponse, RequestFailure> {
-        let mut request = request;
+        self.execute_redis_timed(request, &mut options).await.0
+    }
+
+    /// The same, and how long it took.
+    pub async fn execute_redis_timed(
+        &self,
+        mut request: Request,
+        options: &mut RedisOptions<'_>,
+    ) -> (Result<RoutedResponse, RequestFailure>, Duration) {
         match self.begin_redis(Instant::now(), &mut request, options.position()) {
-            Ok((body, _)) => Ok(RoutedResponse { seen: options.seen, ..RoutedResponse::new(body) }),
-            Err(pending) => self.finish_redis(pending, request, &mut options).await.0,
+            Ok((body, took)) => {
+                options.executed += took;
+                (Ok(RoutedResponse { seen: options.seen, ..RoutedResponse::new(body) }), took)
+            }
+            Err(pending) => self.finish_redis(pending, request, options).await,
         }
     }
 
@@ -119,37 +132,14 @@ impl Keyspace {
         mut request: Request,
         options: &mut RedisOptions<'_>,
     ) -> (Result<RoutedResponse, RequestFailure>, Duration) {
-        let count = match &request {
-            // The latency of a blocking command is not meaningful.
-            _ if request.waiting().is_some() => 0,
-            Request::Commands(commands) => commands.len(),
-            _ => 1,
-        };
-        // A script can return any error, and a client can demand more nodes than there are.
-        let runs_script = request.commands().iter().any(Command::runs_script);
-        let demands_quorum = options.quorum != Quorum::default();
         let response = match self.finish_inline(&mut pending, &mut request, options.position()).await {
             Some(response) => response,
             None if self.hosted.routing.needs_retry(pending.begun_at, &request) => {
-                Box::pin(self.execute_across_fences(request, std::mem::take(options))).await
+                Box::pin(self.execute_across_fences(request, options)).await
             }
             None => self.execute_once(pending.begun_at, request, options).await,
         };
-        let took = pending.arrived_at.elapsed();
-        let count_failed = |count, failure| {
-            if !(demands_quorum && failure == RequestFailure::TooFewReplicas) {
-                self.count(took, count, Some(failure));
-            }
-        };
-        match &response {
-            Ok(RoutedResponse { body, failures, .. }) => {
-                failures.iter().for_each(|(_, failure)| count_failed(1, *failure));
-                let refused = if runs_script { 0 } else { self.count_refusals_in(body) };
-                self.count(took, count.saturating_sub(failures.len() + refused), None);
-            }
-            Err(failure) => count_failed(count.max(1), *failure),
-        }
-        (response, took)
+        (response, pending.arrived_at.elapsed())
     }
 
     async fn execute_once(
@@ -181,14 +171,14 @@ impl Keyspace {
     async fn execute_across_fences(
         &self,
         request: Request,
-        mut options: RedisOptions<'_>,
+        options: &mut RedisOptions<'_>,
     ) -> Result<RoutedResponse, RequestFailure> {
         let clock = self.node.clock;
         let mut retry = Retry::new(request);
         let mut current = self.clone();
         let mut refused_until = None;
         let outcome = loop {
-            let attempt = current.execute_once(clock.now(), retry.request(), &mut options).await;
+            let attempt = current.execute_once(clock.now(), retry.request(), options).await;
             if let Some(outcome) = retry.on_outcome(attempt) {
                 break outcome;
             } else if clock.now() >= *refused_until.get_or_insert(self.deadline(RequestOptions::default())) {
@@ -198,8 +188,8 @@ impl Keyspace {
             if let Some(successor) = current.successor() {
                 current = successor;
                 // What the session has seen says nothing about the new logs.
-                let RedisOptions { max_staleness, quorum, unblocked, .. } = options;
-                options = RedisOptions { max_staleness, quorum, unblocked, ..RedisOptions::default() };
+                let RedisOptions { max_staleness, quorum, unblocked, .. } = std::mem::take(options);
+                *options = RedisOptions { max_staleness, quorum, unblocked, ..RedisOptions::default() };
                 if let Some(response) = retry.on_replaced() {
                     break Ok(response);
                 }
@@ -233,6 +223,7 @@ impl Keyspace {
             unreachable!("a request is no backup")
         };
         options.unblocked = routed.take_unblocked();
+        options.executed += routed.executed();
         if let Some(positions) = &mut options.positions {
             **positions = std::mem::take(&mut routed.session().positions);
         }

@@ -34,6 +34,8 @@ struct RouterState {
     pending: Vec<Pending>,
     /// The requests that could not be sent.
     unsent: Vec<(CallId, RequestFailure)>,
+    /// The sum over all responses of shards.
+    executed: Duration,
 }
 
 /// A request that a shard has.
@@ -64,6 +66,7 @@ impl<'a> Routed<'a> {
                 effects: Vec::new(),
                 pending: Vec::new(),
                 unsent: Vec::new(),
+                executed: Duration::ZERO,
             }),
         }
     }
@@ -74,6 +77,11 @@ impl<'a> Routed<'a> {
 
     pub fn session(&mut self) -> &mut Session {
         self.state().router.session()
+    }
+
+    /// How long the shards have executed the request.
+    pub fn executed(&mut self) -> Duration {
+        self.state().executed
     }
 
     /// The signal that has not unblocked the command, for the next attempt.
@@ -156,6 +164,10 @@ impl RouterState {
         let input = poll_fn(|context| {
             for (at, pending) in self.pending.iter_mut().enumerate() {
                 if let Poll::Ready(completion) = Pin::new(&mut pending.completion).poll(context) {
+                    if let Ok(Completion::Redis(response)) = &completion {
+                        self.executed =
+                            self.executed.saturating_add(Duration::from_micros(response.executed_us));
+                    }
                     return Poll::Ready(keyspace.input_of(&self.pending.swap_remove(at), completion.ok()));
                 }
             }
@@ -283,7 +295,7 @@ impl Keyspace {
             Some(Completion::Redis(_)) if self.hosted.shards[pending.shard].group.diverged().is_some() => {
                 RequestFailure::TimedOut
             }
-            Some(Completion::Redis(RedisResponse { body, seen })) => {
+            Some(Completion::Redis(RedisResponse { body, seen, .. })) => {
                 return Input::Response { call: pending.call, body, seen };
             }
             Some(Completion::Failed(failure)) => failure,

@@ -200,7 +200,7 @@ impl Host for ConnectionCheck<'_> {
 impl ConnectionCheck<'_> {
     async fn confirmed_metadata(&self) -> Result<Arc<ClusterMetadata>, Refused> {
         let options = RequestOptions { timeout: Some(CONFIRMATION_TIMEOUT), ..RequestOptions::default() };
-        let view = self.default_keyspace.fresh_view(Freshness::Linearizable, options).await;
+        let view = self.default_keyspace.view(Freshness::Linearizable, options).await;
         view.map(|view| view.members().clone()).map_err(|_| Refused::NoQuorum)
     }
 }

@@ -286,7 +286,7 @@ impl Forwarding {
                 // An entry that this node has missed may have put the element back.
                 Some(Some(body)) if has_all_entries || request.body.requeue(&body).is_none() => {
                     coverage_points::RESPONSE_FROM_LOG.reach();
-                    self.on_response(context, number, Ok(RedisResponse { body, seen }), out);
+                    self.on_response(context, number, Ok(RedisResponse::new(body, seen)), out);
                 }
                 None if is_lost => {
                     coverage_points::FORWARDED_AGAIN.reach();
@@ -711,7 +711,7 @@ mod tests {
                 outcomes,
                 &mut out,
             );
-            let responded = RedisResponse { body: response, seen: LogIndex(9) };
+            let responded = RedisResponse::new(response, LogIndex(9));
             assert_eq!(out.remove(0), Effect::Respond { sequence: 1, response: responded });
             // The former leader does not respond either.
             forwarding.check(context(2_301, 2, 3), &mut out);

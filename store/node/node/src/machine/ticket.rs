@@ -40,7 +40,7 @@ impl TicketOutcome {
         body: ShardResponse,
     ) -> Option<Result<RedisResponse, RequestFailure>> {
         match self {
-            TicketOutcome::Committed(seen) => Some(Ok(RedisResponse { body, seen })),
+            TicketOutcome::Committed(seen) => Some(Ok(RedisResponse::new(body, seen))),
             TicketOutcome::Lost => None,
             TicketOutcome::Unknown => commands
                 .iter()

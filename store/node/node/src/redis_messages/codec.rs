@@ -83,7 +83,7 @@ layout! {
         in 1..=4 = Requests,
     }
     struct ForwardedRequest { timeout_ms, seen, range_end, body }
-    struct RedisResponse { seen, body }
+    struct RedisResponse { seen, executed_us, body }
     struct Outcomes { unknown_upto, responses }
     struct Quorum { reads as or_zero, writes as or_zero }
 }
@@ -167,10 +167,7 @@ mod tests {
             }));
         }
         let body = ShardResponse::Replies(vec![Reply::Integer(5)]);
-        check(RedisMessage::Response {
-            number: 7,
-            response: Ok(RedisResponse { body, seen: LogIndex(300) }),
-        });
+        check(RedisMessage::Response { number: 7, response: Ok(RedisResponse::new(body, LogIndex(300))) });
         for number in 1..=9 {
             let failure = RequestFailure::decode_as(number, &mut Reader::new(Bytes::new())).unwrap();
             check(RedisMessage::Response { number: 7, response: Err(failure) });

@@ -97,6 +97,15 @@ pub struct RedisResponse {
     pub body: ShardResponse,
     /// The log position that it shows.
     pub seen: LogIndex,
+    /// How long the shard has executed the request, without any wait. 0 if that was less than a millisecond.
+    pub executed_us: u64,
+}
+
+impl RedisResponse {
+    #[must_use]
+    pub fn new(body: ShardResponse, seen: LogIndex) -> RedisResponse {
+        RedisResponse { body, seen, executed_us: 0 }
+    }
 }
 
 /// The outcomes of all requests that this member forwarded to the leaders of earlier terms.

@@ -416,7 +416,7 @@ mod tests {
             assert_eq!(sent.iter().filter(|(_, number)| *number == sent[0].1).count(), receivers);
             out.clear();
             for _ in 0..receivers {
-                let response = RedisResponse { body: ShardResponse::Replies(Vec::new()), seen: LogIndex(0) };
+                let response = RedisResponse::new(ShardResponse::Replies(Vec::new()), LogIndex(0));
                 forwarding.on_response(START, sent[0].1, Ok(response), &mut out);
             }
             assert!(matches!(out[..], [Effect::Respond { sequence: 1, .. }]), "{out:?}");

@@ -195,7 +195,7 @@ fn end(group: GroupId, response: PendingResponse, copied: usize, out: &mut Vec<E
     let body = response.body.unwrap_or_else(|| ShardResponse::Replies(vec![Reply::Integer(others)]));
     // The client has seen this node's update for the request.
     let seen = LogIndex(response.dependencies.written.unwrap_or(0));
-    forwarded::respond(group, response.origin, Ok(RedisResponse { body, seen }), out);
+    forwarded::respond(group, response.origin, Ok(RedisResponse::new(body, seen)), out);
 }
 
 fn give_up(group: GroupId, response: &PendingResponse, out: &mut Vec<Effect>) {

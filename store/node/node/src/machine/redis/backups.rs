@@ -76,7 +76,7 @@ impl Backups {
         let Ok(Some(SnapshotChunk { data, last, .. })) = barrier.reader.read(&barrier.state, &request) else {
             return Some(Err(RequestFailure::Loading));
         };
-        Some(Ok(RedisResponse { body: ShardResponse::Rows { rows: data, is_last: last }, seen: index }))
+        Some(Ok(RedisResponse::new(ShardResponse::Rows { rows: data, is_last: last }, index)))
     }
 }
 

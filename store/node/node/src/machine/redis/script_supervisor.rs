@@ -3,6 +3,7 @@
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{ShardRequest, ShardResponse, Supervisor};
 use quorate_resp::Reply;
+use quorate_types::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -16,6 +17,11 @@ pub trait ScriptSupervisor: Supervisor {
     /// A request with scripts begins on a thread with other work, so it has even less time.
     fn begin_inline(&self, origin: Origin) {
         self.begin(origin, None);
+    }
+
+    /// The current time, to measure requests for operators. No decision depends on it.
+    fn now(&self) -> Time {
+        Time(0)
     }
 
     /// The request has ended.

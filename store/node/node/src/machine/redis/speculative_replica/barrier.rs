@@ -64,16 +64,16 @@ impl SpeculativeReplica {
         bug!(BACKUP_UNCONFIRMED, return);
         if matches!(kind, EntryKind::Barrier(_)) {
             self.queue.pause_at_barrier(now + PAUSE_MAX);
-            for other in self.queue.iter().filter(|request| begins(request)) {
-                self.refuse_barrier(other.origin, out);
-            }
+            let others: Vec<_> =
+                self.queue.iter().filter(|request| begins(request)).map(|request| request.origin).collect();
+            others.into_iter().for_each(|origin| self.refuse_barrier(origin, out));
             self.queue.retain(|request| !begins(request));
         }
     }
 
     /// Another backup has paused the shard.
-    pub(super) fn refuse_barrier(&self, origin: Origin, out: &mut Vec<MachineEffect>) {
-        let response = RedisResponse { body: ShardResponse::Barrier(None), seen: LogIndex(0) };
+    pub(super) fn refuse_barrier(&mut self, origin: Origin, out: &mut Vec<MachineEffect>) {
+        let response = RedisResponse::new(ShardResponse::Barrier(None), LogIndex(0));
         self.respond(origin, Ok(response), out);
     }
 }

@@ -293,7 +293,7 @@ impl SpeculativeReplica {
                     let seen = self.applied().0;
                     self.respond(
                         origin,
-                        reason.map(|refusal| RedisResponse { body: ShardResponse::Refused(refusal), seen }),
+                        reason.map(|refusal| RedisResponse::new(ShardResponse::Refused(refusal), seen)),
                         out,
                     );
                 }

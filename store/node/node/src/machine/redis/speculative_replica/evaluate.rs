@@ -348,7 +348,7 @@ impl SpeculativeReplica {
                 "ERR nothing was done: these commands together change more data than one log entry can carry (48 MiB); use shorter pipelines or transactions"
             });
             let body = request.body.refusal(refusal);
-            self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
+            self.respond(request.origin, Ok(RedisResponse::new(body, self.applied().0)), out);
         }
         self.queue.split(responses.len());
         self.requeue(responses.into_iter().map(|(request, _)| request));
@@ -405,7 +405,7 @@ impl SpeculativeReplica {
         batch: &mut Batch,
         out: &mut Vec<MachineEffect>,
     ) {
-        let response = self.execution(batch).respond_to(now, &request);
+        let response = self.measured(&request, |replica| replica.execution(batch).respond_to(now, &request));
         self.hold_or_block(request, response, batch, out);
     }
 
@@ -445,7 +445,7 @@ impl SpeculativeReplica {
                 self.queue.push_first(RedisRequest { body: requeue, deadline, ..request });
                 continue;
             }
-            self.respond(request.origin, Ok(RedisResponse { body: response, seen: self.applied().0 }), out);
+            self.respond(request.origin, Ok(RedisResponse::new(response, self.applied().0)), out);
         }
     }
 

@@ -228,7 +228,7 @@ impl SpeculativeReplica {
             let is_next = is_read(&request) && steps < steps_end && now < request.deadline;
             match is_next.then(|| self.read_as_leader(now, term, &request)).flatten() {
                 Some((body, None)) => {
-                    self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
+                    self.respond(request.origin, Ok(RedisResponse::new(body, self.applied().0)), out);
                 }
                 Some((body, Some(wait))) => self
                     .tickets
@@ -332,6 +332,10 @@ impl SpeculativeReplica {
 
     /// `None` if the allowance is not enough.
     fn read(&mut self, at: UnixMs, read: &RedisRequest) -> Option<ShardResponse> {
+        self.measured(read, |replica| replica.evaluate_read(at, read))
+    }
+
+    fn evaluate_read(&mut self, at: UnixMs, read: &RedisRequest) -> Option<ShardResponse> {
         let mut reply_limit = ReplyLimit::new(read.origin, &self.dataset);
         let mut replies = Vec::with_capacity(read.commands().len());
         let lookups = self.dataset.lookups();
@@ -403,7 +407,7 @@ impl SpeculativeReplica {
                 let touching = request.commands().iter().filter(|command| command.touches());
                 touching.for_each(|command| used.note(now, command));
             }
-            self.respond(request.origin, Ok(RedisResponse { body, seen: self.applied().0 }), out);
+            self.respond(request.origin, Ok(RedisResponse::new(body, self.applied().0)), out);
         }
         coverage_points::READ_ON_FOLLOWER.reach();
         self.counted.local_reads += done as u64;

@@ -139,7 +139,7 @@ impl SpeculativeReplica {
                 body,
                 self.tickets.issue(wait, request.deadline, self.dataset.steps() - steps).ticket,
             ),
-            None => Executed::Ready(RedisResponse { body, seen: self.applied().0 }),
+            None => Executed::Ready(RedisResponse::new(body, self.applied().0)),
         })
     }
 

@@ -11,9 +11,9 @@ use super::execution::Batch;
 use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::script_supervisor::ScriptSupervisor;
-use crate::redis_messages::RedisRequest;
+use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{Dataset, Savepoint};
-use quorate_types::Time;
+use quorate_types::{NO_WAITER, Time};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,21 @@ impl SpeculativeReplica {
     pub fn set_supervisor(&mut self, supervisor: Arc<dyn ScriptSupervisor>) {
         self.dataset.set_supervisor(Some(supervisor.clone()));
         self.supervisor = Some(supervisor);
+    }
+
+    /// Executes a request, and keeps its duration for its response.
+    #[inline]
+    pub(super) fn measured<T>(&mut self, request: &RedisRequest, execute: impl FnOnce(&mut Self) -> T) -> T {
+        // An inline request is short, and its connection reads the clock anyway.
+        if request.origin == Origin::Here(NO_WAITER) {
+            return execute(self);
+        }
+        let now = |replica: &Self| replica.supervisor.as_ref().map_or(Time(0), |supervisor| supervisor.now());
+        let begun_at = now(self);
+        let result = execute(self);
+        let took = now(self).since(begun_at);
+        self.execution_times.add(request.origin, took);
+        result
     }
 
     /// Whether a long-running script can run now: all earlier responses are sent.

@@ -35,6 +35,7 @@ mod cache_limit;
 mod cross_shard;
 mod evaluate;
 mod execution;
+mod execution_times;
 mod fence;
 mod fresh_reads;
 mod held_responses;
@@ -109,6 +110,7 @@ pub(crate) struct SpeculativeReplica {
     kept_responses: KeptResponses,
     rng: Rng,
     supervisor: Option<Arc<dyn ScriptSupervisor>>,
+    execution_times: execution_times::ExecutionTimes,
     rows: Rows,
     tracking: Tracking,
     /// Only the fields that [`SpeculativeReplica::status`] does not set are up to date.
@@ -153,6 +155,7 @@ impl SpeculativeReplica {
             kept_responses: KeptResponses::new(me, keyspace.replicas.is_some()),
             rng,
             supervisor: None,
+            execution_times: Default::default(),
             rows: Rows::new(is_deleted),
             tracking: Tracking::default(),
             counted: RedisStatus::default(),
@@ -225,7 +228,7 @@ impl SpeculativeReplica {
                     } else if let ShardRequest::Shrink(share) = request.body {
                         self.on_shrink(now, share);
                         let body = ShardResponse::Done;
-                        self.respond(request.origin, Ok(RedisResponse { body, seen: LogIndex(0) }), out);
+                        self.respond(request.origin, Ok(RedisResponse::new(body, LogIndex(0))), out);
                     } else if let Err(origin) = self.queue.push(request) {
                         coverage_points::REFUSED_OVERLOADED.reach();
                         self.respond(origin, Err(RequestFailure::Overloaded), out);

@@ -149,9 +149,9 @@ impl SpeculativeReplica {
     }
 
     /// The response needs no confirmation: it shows no data, and a split is never undone.
-    fn refuse_moved(&self, request: RedisRequest, out: &mut Vec<MachineEffect>) {
+    fn refuse_moved(&mut self, request: RedisRequest, out: &mut Vec<MachineEffect>) {
         let body = request.body.moved(self.range_end());
-        self.respond(request.origin, Ok(RedisResponse { body, seen: LogIndex(0) }), out);
+        self.respond(request.origin, Ok(RedisResponse::new(body, LogIndex(0))), out);
     }
 
     /// Begins an attempt to give the buckets from `at` on to a new shard.

@@ -9,12 +9,14 @@ use quorate_types::RequestFailure;
 
 impl SpeculativeReplica {
     pub fn respond(
-        &self,
+        &mut self,
         origin: Origin,
         mut response: Result<RedisResponse, RequestFailure>,
         out: &mut Vec<MachineEffect>,
     ) {
-        if let Ok(RedisResponse { body, seen }) = &mut response
+        let executed = self.execution_times.take(origin);
+        response.iter_mut().for_each(|response| response.executed_us = executed.as_micros() as u64);
+        if let Ok(RedisResponse { body, seen, .. }) = &mut response
             && matches!(body, ShardResponse::Vote(_) | ShardResponse::Decision { .. } | ShardResponse::Done)
         {
             // Another shard logs this index as a cause, so no power failure may lose its entry.
@@ -53,10 +55,10 @@ impl SpeculativeReplica {
 
     /// Returns a request to another member without executing it. If it would have put something back, that member must
     /// do it.
-    pub(super) fn decline(&self, request: RedisRequest, out: &mut Vec<MachineEffect>) {
+    pub(super) fn decline(&mut self, request: RedisRequest, out: &mut Vec<MachineEffect>) {
         let response = match request.body {
             ShardRequest::Requeue { reply, .. } => {
-                Ok(RedisResponse { body: ShardResponse::Replies(vec![reply]), seen: self.applied().0 })
+                Ok(RedisResponse::new(ShardResponse::Replies(vec![reply]), self.applied().0))
             }
             _ => Err(RequestFailure::NoLeader),
         };

@@ -1,7 +1,10 @@
 //! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
 
+mod counting;
+
 use super::Inner;
 use super::databases::Databases;
+use super::outline::Outline;
 use super::own_shards::own_shards;
 use super::rights::Access;
 use super::seen::SeenKeyspaces;
@@ -21,6 +24,7 @@ use quorate_redis_data::pubsub::{Message, Topic};
 use quorate_redis_data::{Command, Request, ResourceLimit, Response, Rights, Watched};
 use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session};
 use quorate_resp::Reply;
+use quorate_tls::ClientAddress;
 use quorate_types::{Bytes, GroupId};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -51,6 +55,8 @@ pub struct RedisSession {
     lists_only_own_shards: bool,
     /// The request that has begun, with the position of its keyspace.
     pending: Option<(usize, quorate_driver::Pending)>,
+    address: Option<ClientAddress>,
+    outline: Outline,
 }
 
 impl RedisSession {
@@ -61,6 +67,7 @@ impl RedisSession {
             identity.filter(|identity| identity.since.is_some()).map_or(Proof::None, Proof::Signature);
         RedisSession {
             client: client.id,
+            address: Some(client.address.clone()),
             ..RedisSession::of(store, Principal { address: client.address.ip(), proof })
         }
     }
@@ -83,6 +90,8 @@ impl RedisSession {
             max_staleness: None,
             lists_only_own_shards: false,
             pending: None,
+            address: None,
+            outline: Outline::default(),
         }
     }
 
@@ -362,26 +371,29 @@ impl RedisSession {
             max_staleness: max_staleness.filter(|_| !(self.seen.is_resumed() && keyspace.is_sharded())),
             ..self.seen.options(keyspace_index, level)
         };
-        let name = name(&request);
-        let len_bytes = request.len_bytes();
         let response = if may_wait {
             let response = Box::pin(keyspace.execute_redis(request, options));
             Box::pin(until_replaced(&self.store, self.client, keyspace, response)).await
         } else {
+            let runs_script = !level.has_leader() && request.commands().iter().any(Command::runs_script);
             let (response, took) = match pending {
                 Some(pending) => keyspace.finish_redis(pending, request, &mut options).await,
-                None => {
-                    let begun = Instant::now();
-                    (keyspace.execute_redis(request, options).await, begun.elapsed())
-                }
+                None => keyspace.execute_redis_timed(request, &mut options).await,
             };
-            self.store.slow.call_ended(&self.store.handle, name, took, len_bytes);
+            *self.outline.took.get_or_insert_default() += took;
+            // A replica without a leader does not measure its commands.
+            self.outline.executed +=
+                if !level.has_leader() && (is_read || runs_script) { took } else { options.executed };
             response
         };
         let RoutedResponse { mut body, seen, failures, .. } = response.map_err(explain)?;
         self.seen.note_position(keyspace_index, seen);
         if let Response::Replies(replies) = &mut body {
-            failures.into_iter().for_each(|(position, failure)| replies[position] = explain(failure).reply());
+            for (position, failure) in failures {
+                let failure = explain(failure);
+                self.outline.note_failure(failure);
+                replies[position] = failure.reply();
+            }
         }
         Ok(body)
     }
@@ -399,13 +411,12 @@ impl RedisSession {
     ///
     /// # Errors
     /// The error reply.
-    fn admit(&self, command: &Command) -> Result<(), Reply> {
+    fn admit(&mut self, command: &Command) -> Result<(), Reply> {
         let Err(failure) = self.check(command) else { return self.check_other_database(command) };
-        let keyspace = self.databases.get(command.database()).unwrap_or(&self.store.rules);
+        self.outline.note_failure(failure);
         let reply = failure.reply();
         match failure {
-            CommandFailure::DiskAlmostFull => keyspace.count_refusals(RefusalCause::Disk, 1),
-            CommandFailure::Failed(_) => {}
+            CommandFailure::DiskAlmostFull | CommandFailure::Failed(_) => {}
             _ => self.audit_refusal(command, &reply),
         }
         Err(reply)
@@ -477,6 +488,7 @@ impl RedisSession {
                 Ok(_) => unreachable!("commands have replies"),
                 Err(failure) => {
                     // Earlier commands are done, and later ones are not started.
+                    self.outline.note_failure(failure);
                     replies.resize(count, failure.reply());
                     break;
                 }
@@ -514,15 +526,6 @@ fn name_quota(reply: &mut Reply, quota_bytes: u64) {
         let advice =
             format!(" The keyspace has a quota of {quota_bytes} bytes: delete keys, or raise quota_bytes");
         *text = [&text[..], advice.as_bytes()].concat().into();
-    }
-}
-
-/// The request's name in the slow log.
-fn name(request: &Request) -> &'static str {
-    match request {
-        Request::Commands(commands) => commands.first().map_or("", |command| command.spec().name),
-        Request::Transaction { .. } => "exec",
-        _ => "other",
     }
 }
 
@@ -591,7 +594,11 @@ impl Session for RedisSession {
         if !self.has_rights(id, |rights| !rights.is_empty()) {
             return Err(CommandFailure::ChannelNotPermitted);
         }
-        self.check_quotas(self.databases.index(database), 1).await.map(|_| id)
+        let admitted = self.check_quotas(self.databases.index(database), 1).await;
+        if let Err(failure) = admitted {
+            self.keyspace(database).count_errors("publish", RefusalCause::Quota, 1, &failure.to_string());
+        }
+        admitted.map(|_| id)
     }
 
     fn audit(&self, name: &str, database: u16, arguments: &[Bytes], reply: Option<&Reply>) {
@@ -682,6 +689,7 @@ impl Session for RedisSession {
         if let Some(home) = self.store.databases(&homes).keyspaces.first().filter(|_| !homes.is_empty())
             && let Err(quota) = home.admit(&mut self.permits, 0)
         {
+            home.count_errors("auth", RefusalCause::Quota, 1, &quota.to_string());
             home.pace_refusal(1).await;
             return Err(AuthFailure::CommandFailure(CommandFailure::OverQuota(quota)));
         }
@@ -731,18 +739,24 @@ impl Session for RedisSession {
         self.follow_catalog();
         let index = self.plain_keyspace(request)?;
         match self.databases.keyspaces[index].begin_redis(now, request, self.seen.session_position(index)) {
-            Ok(done) => return Some(done),
+            Ok((response, took)) => {
+                self.count_inline(index, request, &response, took);
+                return Some((response, took));
+            }
             Err(pending) => self.pending = Some((index, pending)),
         }
         None
     }
 
     async fn execute(&mut self, request: Request) -> Result<Response, CommandFailure> {
-        match &self.pending {
+        self.outline.begin(&request);
+        let response = match &self.pending {
             Some((keyspace_index, _)) => self.send(*keyspace_index, request).await,
             None if request.waiting().is_some() => Box::pin(self.wait_while_permitted(request)).await,
             None => self.execute_any(request).await,
-        }
+        };
+        self.count(response.as_ref());
+        response
     }
 }
 

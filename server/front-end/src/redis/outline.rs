@@ -1,0 +1,115 @@
+//! What a session keeps of a request until its response is counted. The shards take the request itself.
+
+use crate::blame;
+use quorate_node::RefusalCause;
+use quorate_redis_data::{Command, Request, Spec};
+use quorate_redis_server::{CommandFailure, SLOW_ARGUMENTS_MAX};
+use quorate_types::Bytes;
+use std::time::Duration;
+
+/// A longer list of commands is not kept for the next request.
+const KEPT_MAX: usize = 32;
+
+/// The kind of a request, for counters.
+#[derive(Clone, Copy)]
+pub(super) struct Label {
+    pub command: &'static str,
+    pub database: u16,
+    pub is_read: bool,
+    pub runs_script: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Outline {
+    /// One for each reply.
+    pub labels: Vec<Label>,
+    /// The command that most likely needs the most time, with its first arguments, and the number of all.
+    pub main: Option<&'static Spec>,
+    pub arguments: Vec<Bytes>,
+    pub argument_count: usize,
+    /// The number of the other commands.
+    pub others: usize,
+    pub key: Option<Bytes>,
+    pub len_bytes: usize,
+    /// `None` for a blocking command.
+    pub took: Option<Duration>,
+    pub executed: Duration,
+    /// The different failures that have become replies, with their texts.
+    failures: Vec<(CommandFailure, String)>,
+}
+
+impl Label {
+    #[inline]
+    fn of(command: &Command) -> Label {
+        Label {
+            command: command.spec().name,
+            database: command.database(),
+            is_read: command.spec().is_read(),
+            runs_script: command.runs_script(),
+        }
+    }
+}
+
+impl Outline {
+    pub fn begin(&mut self, request: &Request) {
+        self.clear();
+        let commands = request.commands();
+        let main = match commands {
+            [only] => Some(only),
+            _ => commands
+                .iter()
+                .find(|command| command.runs_script() || command.spec().may_be_costly())
+                .or(commands.first()),
+        };
+        match request {
+            Request::Commands(_) => self.labels.extend(commands.iter().map(Label::of)),
+            Request::Transaction { .. } => self.labels.extend(main.map(|main| Label {
+                command: "exec",
+                is_read: request.is_read(),
+                ..Label::of(main)
+            })),
+            Request::Watch(keys) => self.labels.extend(keys.first().map(|(database, _)| Label {
+                command: "watch",
+                database: *database,
+                is_read: true,
+                runs_script: false,
+            })),
+            Request::Requeue { .. } => {}
+        }
+        if let Some(main) = main {
+            self.main = Some(main.spec());
+            self.others = commands.len() - 1;
+            self.arguments.extend(main.arguments().iter().take(SLOW_ARGUMENTS_MAX).cloned());
+            self.argument_count = main.arguments().len();
+            self.key = main.first_key().cloned();
+            self.len_bytes = main.len_bytes();
+        }
+    }
+
+    /// Releases the input buffer, which the arguments are a part of.
+    pub fn clear(&mut self) {
+        self.labels.clear();
+        self.labels.shrink_to(KEPT_MAX);
+        self.arguments.clear();
+        self.failures.clear();
+        self.main = None;
+        self.key = None;
+        self.took = None;
+        self.executed = Duration::ZERO;
+    }
+
+    /// This failure becomes the reply to one of the commands.
+    pub fn note_failure(&mut self, failure: CommandFailure) {
+        if self.failures.iter().all(|(known, _)| *known != failure) {
+            self.failures.push((failure, failure.to_string()));
+        }
+    }
+
+    /// The cause of an error reply, and a text without data of clients.
+    pub fn blame<'a>(&self, label: Label, error: &'a str) -> (RefusalCause, &'a str) {
+        match self.failures.iter().find(|(_, text)| text == error) {
+            Some((failure, _)) => (blame::of_failure(*failure), error),
+            None => blame::of_reply(error, label.runs_script),
+        }
+    }
+}
