@@ -165,12 +165,12 @@ pub(crate) fn alerts() -> String {
 #[cfg(test)]
 mod tests {
     use super::{ALERTS, alerts};
-    use crate::init::monitoring::families;
+    use crate::init::monitoring::metric_names;
     use std::process::Command;
 
     #[test]
     fn alerts_use_metrics_that_exist() {
-        let known: Vec<String> = families().into_iter().map(|family| family.name).collect();
+        let known = metric_names();
         for alert in &ALERTS {
             let words = alert.condition.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
             let metrics = words.filter(|word| word.starts_with("quorate_"));

@@ -1,38 +1,161 @@
-//! A dashboard for Grafana: the findings, what each keyspace can lose, and a chart for each metric.
+//! A dashboard for Grafana. Each panel answers a question of an operator.
 
-use super::{Family, JOB, families};
+use super::JOB;
 use quorate_health::Severity;
 use serde_json::{Value, json};
 
-/// The rows, each with the beginning of its metrics. The first one that fits counts.
-const ROWS: [(&str, &str); 11] = [
-    ("Keyspaces", "quorate_keyspace_"),
-    ("Redis data", "quorate_redis_"),
-    ("Members", "quorate_member_"),
-    ("Clients", "quorate_client_"),
-    ("Sagas", "quorate_sagas_"),
-    ("Outbox", "quorate_relay_"),
-    ("Consumers", "quorate_consumer_"),
-    ("Nodes", "quorate_"),
-    ("Calls of etcd clients", "grpc_"),
-    ("Log, network and the default keyspace", "etcd_"),
-    ("Processes", "process_"),
+/// A question, Grafana's name for the unit, the legend, and PromQL. There, `NODES` stands for the selected nodes,
+/// `KEYSPACES` also for the selected keyspaces, and `[]` for the interval of rates.
+type Chart = (&'static str, &'static str, &'static str, &'static str);
+
+const KEYSPACE: &str = "{{keyspace}}";
+const NODE: &str = "{{instance}}";
+const COMMAND: &str = "{{keyspace}} {{command}} {{outcome}}";
+
+/// Below the findings: rate, errors, latency and saturation.
+const FIRST_SCREEN: [Chart; 9] = [
+    (
+        "How many requests are there?",
+        "reqps",
+        KEYSPACE,
+        "sum by (keyspace) (rate(quorate_responses_total{KEYSPACES}[]))",
+    ),
+    (
+        "How many fail?",
+        "reqps",
+        "{{keyspace}} {{outcome}}",
+        "sum by (keyspace, outcome) (rate(quorate_responses_total{KEYSPACES,outcome!=\"ok\"}[]))",
+    ),
+    (
+        "How long do 99 % take at most?",
+        "s",
+        KEYSPACE,
+        "histogram_quantile(0.99, sum by (keyspace, le) (rate(quorate_request_duration_seconds_bucket{KEYSPACES}[])))",
+    ),
+    (
+        "How many Redis requests wait?",
+        "short",
+        KEYSPACE,
+        "sum by (keyspace) (quorate_redis_queued_requests{KEYSPACES})",
+    ),
+    (
+        "How full are the quotas?",
+        "percentunit",
+        KEYSPACE,
+        "max by (keyspace) (quorate_keyspace_quota_used_ratio{KEYSPACES})",
+    ),
+    (
+        "How long do 99 % of the disk syncs take at most?",
+        "s",
+        NODE,
+        "histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{NODES}[]))",
+    ),
+    ("How many cores are busy?", "short", NODE, "rate(process_cpu_seconds_total{NODES}[])"),
+    (
+        "How full is the memory?",
+        "percentunit",
+        NODE,
+        "process_resident_memory_bytes{NODES} / quorate_memory_max_bytes",
+    ),
+    ("How much disk space is free?", "bytes", NODE, "quorate_disk_free_bytes{NODES}"),
+];
+
+/// The folded rows.
+const ROWS: [(&str, &[Chart]); 4] = [
+    (
+        "Clients",
+        &[
+            (
+                "Which commands are most frequent?",
+                "reqps",
+                COMMAND,
+                "topk(10, sum by (keyspace, command) (rate(quorate_responses_total{KEYSPACES}[])))",
+            ),
+            (
+                "Which commands fail?",
+                "reqps",
+                COMMAND,
+                "topk(10, sum by (keyspace, command, outcome) (rate(quorate_responses_total{KEYSPACES,outcome!=\"ok\"}[])))",
+            ),
+            (
+                "How many etcd and HTTP connections are open?",
+                "short",
+                NODE,
+                "quorate_client_connections{NODES}",
+            ),
+        ],
+    ),
+    (
+        "Data",
+        &[
+            (
+                "How large is the data on a node?",
+                "bytes",
+                KEYSPACE,
+                "max by (keyspace) (quorate_keyspace_live_bytes{KEYSPACES} or quorate_redis_data_memory_bytes{KEYSPACES})",
+            ),
+            (
+                "How many reads miss their key?",
+                "reqps",
+                KEYSPACE,
+                "sum by (keyspace) (rate(quorate_redis_keyspace_misses_total{KEYSPACES}[]))",
+            ),
+            (
+                "How many keys are evicted?",
+                "ops",
+                KEYSPACE,
+                "sum by (keyspace) (rate(quorate_redis_evicted_keys_total{KEYSPACES}[]))",
+            ),
+        ],
+    ),
+    (
+        "Replication",
+        &[
+            (
+                "How many elections are there in a minute?",
+                "short",
+                KEYSPACE,
+                "max by (keyspace) (quorate_keyspace_recent_elections{KEYSPACES})",
+            ),
+            (
+                "How long do 99 % of the round trips take at most?",
+                "s",
+                NODE,
+                "histogram_quantile(0.99, sum by (instance, le) (rate(etcd_network_peer_round_trip_time_seconds_bucket{NODES}[])))",
+            ),
+            (
+                "How much do the nodes send each other?",
+                "Bps",
+                NODE,
+                "sum by (instance) (rate(etcd_network_peer_sent_bytes_total{NODES}[]))",
+            ),
+        ],
+    ),
+    (
+        "Sagas and events",
+        &[
+            (
+                "How do sagas end?",
+                "ops",
+                "{{keyspace}} {{status}}",
+                "sum by (keyspace, status) (rate(quorate_sagas_ended_total{KEYSPACES}[]))",
+            ),
+            ("How old is the oldest event in an outbox?", "s", NODE, "quorate_relay_oldest_event_seconds"),
+            ("How late are the consumers?", "s", NODE, "quorate_consumer_delay_seconds"),
+        ],
+    ),
 ];
 const COLUMNS: usize = 3;
 const GRID_WIDTH: usize = 24;
-const HEIGHT: usize = 7;
+const HEIGHT: usize = 6;
 
 /// The dashboard as JSON, to import into Grafana.
 pub(crate) fn dashboard() -> String {
-    let families = families();
-    let row_of = |family: &Family| ROWS.iter().position(|(_, start)| family.name.starts_with(start));
-    let mut panels = vec![findings(), tolerance(), firing()];
-    for (number, (title, _)) in ROWS.iter().enumerate() {
-        let y = 2 * HEIGHT + number;
-        let own = families.iter().filter(|family| row_of(family) == Some(number));
-        let charts: Vec<Value> = own.enumerate().map(|(at, family)| chart(family, at, y + 1)).collect();
+    let mut panels =
+        laid_out([findings(), tolerance(), firing()].into_iter().chain(FIRST_SCREEN.iter().map(chart)), 0);
+    for (y, (title, charts)) in (panels.len().div_ceil(COLUMNS) * HEIGHT..).zip(ROWS) {
         panels.push(json!({
-            "type": "row", "title": title, "collapsed": true, "panels": charts,
+            "type": "row", "title": title, "collapsed": true, "panels": laid_out(charts.iter().map(chart), y + 1),
             "gridPos": { "x": 0, "y": y, "w": GRID_WIDTH, "h": 1 },
         }));
     }
@@ -46,9 +169,8 @@ pub(crate) fn dashboard() -> String {
         "time": { "from": "now-1h", "to": "now" },
         "templating": { "list": [
             { "name": "source", "label": "Data source", "type": "datasource", "query": "prometheus" },
-            { "name": "instance", "label": "Node", "type": "query", "datasource": source(), "refresh": 2,
-              "query": { "query": format!("label_values(up{{job=\"{JOB}\"}}, instance)"), "refId": "instance" },
-              "includeAll": true, "allValue": ".*", "multi": true, "current": { "text": "All", "value": "$__all" } },
+            variable("instance", "Node", "up"),
+            variable("keyspace", "Keyspace", "quorate_keyspace_tolerated_nodes"),
         ] },
         "panels": panels,
     });
@@ -80,10 +202,9 @@ fn findings() -> Value {
     let targets = [(3, Severity::Critical), (2, Severity::Warning), (1, Severity::Note)].map(target);
     json!({
         "type": "state-timeline",
-        "title": "Findings",
+        "title": "What is wrong?",
         "description": "`quorate doctor` prints the fixes. docs/operating/health.md has a section for each kind.",
         "datasource": source(),
-        "gridPos": { "x": 0, "y": 0, "w": GRID_WIDTH, "h": HEIGHT },
         "fieldConfig": { "defaults": {
             "noValue": "no findings",
             "mappings": [{ "type": "value", "options": {
@@ -99,10 +220,9 @@ fn findings() -> Value {
 fn tolerance() -> Value {
     json!({
         "type": "stat",
-        "title": "Nodes that each keyspace can lose",
+        "title": "How many nodes can each keyspace lose?",
         "description": "How many more nodes may fail while all shards accept writes.",
         "datasource": source(),
-        "gridPos": { "x": 0, "y": HEIGHT, "w": GRID_WIDTH / 2, "h": HEIGHT },
         "options": { "textMode": "value_and_name" },
         "fieldConfig": { "defaults": {
             "color": { "mode": "fixed", "fixedColor": "green" },
@@ -124,10 +244,9 @@ fn tolerance() -> Value {
 fn firing() -> Value {
     json!({
         "type": "state-timeline",
-        "title": "Alerts",
+        "title": "Which alerts fire?",
         "description": "Empty if nothing is wrong.",
         "datasource": source(),
-        "gridPos": { "x": GRID_WIDTH / 2, "y": HEIGHT, "w": GRID_WIDTH / 2, "h": HEIGHT },
         "fieldConfig": { "defaults": {
             "noValue": "no alerts",
             "mappings": [{ "type": "value", "options": { "1": { "text": "firing", "color": "red" } } }],
@@ -140,56 +259,61 @@ fn firing() -> Value {
     })
 }
 
-fn chart(family: &Family, at: usize, y: usize) -> Value {
-    let Family { name, kind, help } = family;
-    let selected = "{instance=~\"$instance\"}";
-    let is_of_node = !name.starts_with("quorate_relay_") && !name.starts_with("quorate_consumer_");
-    let selected = if is_of_node { selected } else { "" };
-    let (title, expression) = match kind.as_str() {
-        "counter" => (format!("{name}, per second"), format!("rate({name}{selected}[$__rate_interval])")),
-        "histogram" => (
-            format!("{name}, 99 %"),
-            format!(
-                "histogram_quantile(0.99, sum by (instance, le) (rate({name}_bucket{selected}[$__rate_interval])))"
-            ),
-        ),
-        _ => (name.clone(), format!("{name}{selected}")),
-    };
-    let width = GRID_WIDTH / COLUMNS;
+/// A selection among the values of a label in a metric.
+fn variable(label: &str, title: &str, metric: &str) -> Value {
     json!({
-        "type": "timeseries",
-        "title": title,
-        "description": help,
-        "datasource": source(),
-        "gridPos": { "x": at % COLUMNS * width, "y": y + at / COLUMNS * HEIGHT, "w": width, "h": HEIGHT },
-        "fieldConfig": { "defaults": { "unit": unit(name) }, "overrides": [] },
-        "targets": [{ "refId": "A", "expr": expression }],
+        "name": label, "label": title, "type": "query", "datasource": source(), "refresh": 2,
+        "query": { "query": format!("label_values({metric}{{job=\"{JOB}\"}}, {label})"), "refId": label },
+        "includeAll": true, "allValue": ".*", "multi": true, "current": { "text": "All", "value": "$__all" },
     })
 }
 
-/// Grafana's name for the unit in a metric's name.
-fn unit(name: &str) -> &'static str {
-    match name {
-        _ if name.ends_with("_timestamp_seconds") => "dateTimeAsIso",
-        _ if name.ends_with("_seconds") => "s",
-        _ if name.ends_with("_bytes_total") => "Bps",
-        _ if name.ends_with("bytes") => "bytes",
-        _ => "short",
-    }
+/// Places panels in columns, from the height `y` on.
+fn laid_out(panels: impl Iterator<Item = Value>, y: usize) -> Vec<Value> {
+    let width = GRID_WIDTH / COLUMNS;
+    let place = |(at, mut panel): (usize, Value)| {
+        panel["gridPos"] =
+            json!({ "x": at % COLUMNS * width, "y": y + at / COLUMNS * HEIGHT, "w": width, "h": HEIGHT });
+        panel
+    };
+    panels.enumerate().map(place).collect()
+}
+
+fn chart((question, unit, legend, expression): &Chart) -> Value {
+    let expression = expression
+        .replace("KEYSPACES", "NODES,keyspace=~\"$keyspace\"")
+        .replace("NODES", &format!("job=\"{JOB}\",instance=~\"$instance\""))
+        .replace("[]", "[$__rate_interval]");
+    json!({
+        "type": "timeseries",
+        "title": question,
+        "datasource": source(),
+        "fieldConfig": { "defaults": { "unit": unit, "min": 0, "noValue": "none" }, "overrides": [] },
+        "targets": [{ "refId": "A", "expr": expression, "legendFormat": legend }],
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{ROWS, dashboard, families};
+    use super::dashboard;
+    use crate::init::monitoring::metric_names;
 
     #[test]
-    fn every_metric_has_a_chart() {
+    fn the_first_screen_has_twelve_questions_and_all_metrics_exist() {
         let text = dashboard();
-        serde_json::from_str::<serde_json::Value>(&text).expect("JSON");
         assert!(!text.contains("null"), "Grafana's schema has no such values");
-        for family in families() {
-            assert!(ROWS.iter().any(|(_, start)| family.name.starts_with(start)), "{family:?}");
-            assert!(text.contains(&family.name), "{family:?}");
+        let json: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+        let visible = json["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] != "row");
+        assert_eq!(
+            visible.map(|panel| panel["title"].as_str().unwrap().ends_with('?')).collect::<Vec<_>>(),
+            [true; 12]
+        );
+        let known = metric_names();
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        for name in
+            words.filter(|word| ["quorate_", "etcd_", "process_"].iter().any(|start| word.starts_with(start)))
+        {
+            assert!(known.iter().any(|known| known == name.trim_end_matches("_bucket")), "{name}");
         }
     }
 }
