@@ -258,6 +258,8 @@ pub static FAULTS: &[Fault] = &[
         },
         cause: |_| throttle(2, Some("256kbit")),
         findings: &["member-lags warning node=n3"],
+        // The throttle drops packets.
+        related: &["link-lossy"],
         repair: |nodes| stop_load(nodes).and_then(|()| throttle(2, None)),
         ..BASE
     },
@@ -270,6 +272,8 @@ pub static FAULTS: &[Fault] = &[
             nodes.start(2)
         },
         findings: &["member-catching-up note node=n3"],
+        // The throttle drops packets.
+        related: &["link-lossy"],
         repair: |_| throttle(2, None),
         ..BASE
     },
@@ -360,7 +364,8 @@ pub static FAULTS: &[Fault] = &[
             nodes.load.etcd(1, 1_100_000);
             Ok(())
         },
-        findings: &["requests-fail critical node=n2 keyspace=default"],
+        // A client that exceeds a quota must not page the operators.
+        findings: &["requests-fail warning node=n2 keyspace=default"],
         related: &["requests-fail node=n2 keyspace=default"],
         repair: stop_load,
         ..BASE
@@ -429,7 +434,11 @@ fn read_often(nodes: &mut Nodes, command: fn(u64) -> String) -> Outcome {
 }
 
 fn delete_keys(nodes: &mut Nodes) -> Outcome {
-    let deleted = nodes.block_on(async { client(0).delete(Keys::prefix("key/")).await });
+    let deleted = nodes.block_on(async {
+        let deleted = client(0).delete(Keys::prefix("key/")).await?;
+        // The quota counts the history, too.
+        client(0).compact(deleted.header.map_or(0, |header| header.revision), true).await
+    });
     deleted.map(drop).map_err(|error| error.to_string())
 }
 
