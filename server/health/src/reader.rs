@@ -5,7 +5,7 @@
 use crate::status::{BackupStatus, DiskStatus, Event, EventKind, NodeStatus, RefusalCause, SlowRequest};
 use std::collections::BTreeSet;
 
-/// Who reads a status.
+/// The user that requests a status.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Reader {
     Root,

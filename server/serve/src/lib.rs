@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 pub mod etcd;
+mod file_checks;
 mod limits;
 mod listening;
 pub mod maintenance;
@@ -22,5 +23,4 @@ mod server_tls;
 pub mod serving;
 pub mod sidecar;
 pub mod traces;
-mod upkeep;
 pub mod variables;

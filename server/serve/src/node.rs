@@ -271,7 +271,7 @@ impl Args {
             let outcome = stop.wait(&[handle]).await;
             return end(running, outcome, async {}, traces).await;
         }
-        crate::upkeep::start(&handle, serving.monitor.clone(), check_settings);
+        crate::file_checks::start(&handle, serving.monitor.clone(), check_settings);
         let sagas = start_sagas(&handle, callable_hosts(saga_hosts, &endpoints)?, saga_credentials);
         serving.sagas = Some(sagas.map_err(serving::no_sagas)?);
         let fronts = ports.fronts(tls.as_ref(), &serving);

@@ -42,7 +42,7 @@ pub(crate) fn start(
             *monitor.start_obstacles.hold() = obstacles;
         }
     };
-    if let Err(error) = thread::Builder::new().name("upkeep".to_owned()).spawn(run) {
+    if let Err(error) = thread::Builder::new().name("file-checks".to_owned()).spawn(run) {
         tracing::warn!(%error, "cannot start a thread: health does not check the files of this node");
     }
 }
