@@ -26,6 +26,8 @@ use std::sync::Arc;
 
 /// Shorter replies need so little memory that they are not checked against the node's limit.
 const SHORT_LEN_BYTES: usize = 64 << 10;
+/// What a written element needs besides its data: mostly its merge state, until the update is stable.
+const ARGUMENT_BYTES: usize = 400;
 /// How much deletes may add beyond a quota.
 const TOMBSTONES_MAX_BYTES: u64 = 16 << 20;
 const TOO_MANY_TOMBSTONES: &str = "OOM nothing was done: the quota is used up by deletes that not all replicas have yet. \
@@ -38,6 +40,14 @@ pub struct Evaluated {
     pub replies: Vec<Reply>,
     /// For the other replicas. `None` if the commands wrote nothing; then the dot was not used.
     pub update: Option<Update>,
+}
+
+/// What a command would do.
+struct Attempt {
+    reply: Reply,
+    writes: Vec<Write>,
+    /// Whether it changes what clients read here.
+    has_effects: bool,
 }
 
 /// An update of another replica that was read and is not merged yet.
@@ -245,7 +255,8 @@ impl MergedData {
                 // A transaction was checked as a whole.
                 ResourceLimit::Memory.refusal()
             } else {
-                self.write(UnixMs(unix_ms), seeds.next_u64(), command, &mut update)?
+                let is_in_transaction = max_bytes == usize::MAX;
+                self.write(UnixMs(unix_ms), seeds.next_u64(), command, is_in_transaction, &mut update)?
             };
             len_bytes += reply.len_bytes();
             replies.push(reply);
@@ -260,8 +271,6 @@ impl MergedData {
 
     /// A write cannot be undone here, so its size is estimated. No supported command adds more than its arguments.
     fn exceeds_quota(&self, commands: &[Command]) -> bool {
-        /// Mostly the merge state, until the update is stable.
-        const ARGUMENT_BYTES: usize = 400;
         let Some(quota_bytes) = self.quota_bytes else { return false };
         let adding = commands.iter().filter(|command| command.spec().may_take_memory());
         let more: usize =
@@ -276,6 +285,15 @@ impl MergedData {
         };
         self.quota_bytes.is_some_and(is_over)
             && commands.iter().any(|command| !command.spec().is_read() && command.first_key().is_some())
+    }
+
+    /// A delete of missing data frees nothing, so its tombstones may exceed the quota only by a quarter.
+    fn lacks_room_for_tombstones(&self, command: &Command, count: usize) -> bool {
+        let Some(quota_bytes) = self.quota_bytes else { return false };
+        let more_bytes = (command.len_bytes() + ARGUMENT_BYTES * count) as u64;
+        count > 0
+            && command.first_key().is_some()
+            && self.memory_bytes() + more_bytes > quota_bytes.saturating_add(quota_bytes / 4)
     }
 
     /// The error if these commands together exceed the quota, or the budget of one request. Changes nothing.
@@ -485,6 +503,7 @@ impl MergedData {
         now: UnixMs,
         seed: u64,
         command: &Command,
+        is_in_transaction: bool,
         update: &mut UpdateBuilder<'_>,
     ) -> Result<Reply, TableError> {
         let by_name = match removal_by_name(self.dataset(), now, command).transpose() {
@@ -500,7 +519,11 @@ impl MergedData {
                  smaller range",
             ));
         }
-        let (reply, writes) = self.try_out(now, seed, by_name.as_ref().unwrap_or(command));
+        let Attempt { reply, writes, has_effects } =
+            self.try_out(now, seed, by_name.as_ref().unwrap_or(command));
+        if !has_effects && !is_in_transaction && self.lacks_room_for_tombstones(command, writes.len()) {
+            return Ok(Reply::error(TOO_MANY_TOMBSTONES));
+        }
         writes.into_iter().try_for_each(|write| update.write(&mut self.registers, write))?;
         // The dataset has added the increment to the visible value, the register to this replica's share. With
         // fractions, the results can differ in the last digit. The register's result wins.
@@ -516,7 +539,7 @@ impl MergedData {
 
     /// Evaluates a command in the dataset, and undoes it. Its writes are then merged like those of other replicas: that
     /// needs the values that they replace, which only the dataset has.
-    fn try_out(&mut self, now: UnixMs, seed: u64, command: &Command) -> (Reply, Vec<Write>) {
+    fn try_out(&mut self, now: UnixMs, seed: u64, command: &Command) -> Attempt {
         let dataset = self.registers.dataset_mut();
         dataset.record();
         let before = dataset.savepoint();
@@ -531,7 +554,7 @@ impl MergedData {
         self.published.extend(dataset.take_published());
         dataset.retract(before);
         dataset.stop_recording();
-        (reply, writes)
+        Attempt { reply, writes, has_effects: !effects.is_empty() }
     }
 
     /// Concurrent increments can add up to more than 64 bits, which the dataset does not take for an integer. Such a

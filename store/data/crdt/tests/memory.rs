@@ -137,3 +137,22 @@ fn deletes_of_missing_keys_cannot_exceed_a_quota_by_much() {
     assert!((50..400).contains(&accepted.count()));
     assert_eq!(data.transaction_refusal(0, 0, &[command("flushall", 0)]), None);
 }
+
+#[test]
+fn only_deletes_that_free_nothing_are_refused_at_the_quota() {
+    let Replica { mut data, tables, .. } = Replica::new();
+    data.set_quota(Some(1 << 20));
+    let mut sequence = 0;
+    let mut passes = |line: &str| {
+        let dot = Dot { replica: REPLICA, sequence: sequence + 1 };
+        let evaluated =
+            data.evaluate_some(&tables, dot, 0, 0, &[command(line, dot.sequence)], 1 << 20).unwrap();
+        sequence += u64::from(evaluated.update.is_some());
+        !evaluated.replies[0].is_error()
+    };
+    let name = "x".repeat(50_000);
+    assert!(passes(&format!("set {name} 1")));
+    let accepted = (0..400).take_while(|_| passes(&format!("del #{name}"))).count();
+    assert!((5..27).contains(&accepted), "{accepted}");
+    assert!(passes(&format!("del {name}")));
+}
