@@ -45,6 +45,7 @@ jobs:
           - redis-suite
           - redis-suite --shards
           - faults
+          - faults --seconds 25 --only /register
           - broken-link
           - redis-failover
           - redis-partition

@@ -7,6 +7,7 @@ use super::members::{Members, launcher};
 use super::network;
 use super::scene::Scene;
 use super::system::{self, Programs};
+use super::witness::Witness;
 use super::workload::{Workload, carts};
 use crate::cluster::empty_dir;
 use crate::etcd::System;
@@ -116,7 +117,13 @@ impl Plan {
         let leader = members.leader().await?;
         let scene =
             Arc::new(Scene::new(members.endpoints(), self.fault.lease_slack(), self.fault.only_partitions()));
+        let witness = (self.system == System::Quorate).then(|| Witness::start(&scene, members.endpoints()));
         let ended = self.play(&scene, &mut members, leader, &programs.run_name).await?;
+        if let (Some(witness), Some(healed_at)) = (witness, scene.healed())
+            && let Some(violation) = witness.finish(healed_at).await
+        {
+            scene.find(violation);
+        }
         let lost = members.lost();
         drop(members);
 

@@ -24,6 +24,7 @@ pub mod scaling;
 mod scene;
 mod system;
 mod transfers;
+mod witness;
 mod workload;
 
 use crate::etcd::{self, System};

@@ -315,6 +315,11 @@ impl Nodes {
         Ok(())
     }
 
+    /// Splits the largest shard of a keyspace.
+    pub fn split(&self, keyspace: &str) -> Outcome {
+        run(Command::new(&self.binary).args(["keyspace", "split", keyspace, "--endpoints", &endpoint(0)]))
+    }
+
     pub fn back_up(&self) -> Outcome {
         let mut command = Command::new(&self.binary);
         run(command.args(["snapshot", "save", "--endpoints", &endpoint(0)]).arg(self.dir.join("backup")))?;

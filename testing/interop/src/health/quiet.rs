@@ -1,4 +1,4 @@
-//! Checks that evenly spread load and a rolling restart give no finding above a note.
+//! Checks that evenly spread load, splits, backups and a rolling restart give no finding above a note.
 
 use super::api::Api;
 use super::load::KEYS;
@@ -33,6 +33,8 @@ select = 2
 "#;
 const SETUP: Setup = Setup { config: KEYSPACES, on_disk: &[0, 1, 2], ..Setup::THREE };
 const DATABASES: u8 = 3;
+/// How often a shard is split, and a backup is made.
+const SPLITS: u32 = 8;
 /// Each Redis client sends this many commands at once.
 const BATCH: u64 = 4;
 const POLL: Duration = Duration::from_secs(1);
@@ -62,7 +64,11 @@ pub fn run(binary: &Path, dir: &Path, time: Duration) -> Outcome {
         }
         nodes.load.spawn(poll(nodes.api.clone(), at, Arc::clone(&seen)));
     }
-    sleep(time);
+    for _ in 0..SPLITS {
+        nodes.split("players")?;
+        nodes.back_up()?;
+        sleep(time / SPLITS);
+    }
     let (succeeded, failed) = nodes.load.counts();
     println!("{} s of load: {succeeded} requests succeeded, {failed} failed", time.as_secs());
     let under_load = report(&seen);
