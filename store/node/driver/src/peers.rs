@@ -14,7 +14,7 @@ use crate::transport::{
 use quorate_membership::ClusterVersion;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::links::{Connection, Detours, Report, Route};
-use quorate_node::{Input, Lane, PeerMessage};
+use quorate_node::{Input, PeerMessage, Priority};
 use quorate_types::{Bytes, CollectMap, GroupId, Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -74,9 +74,9 @@ pub fn introduction(node: &HandleInner) -> Hello {
 
 /// Lets other threads send urgent messages through an executor's connections. Clones share these.
 #[derive(Clone, Default)]
-pub struct PeerSenders(Arc<Mutex<Option<Arc<UrgentLanes>>>>);
+pub struct PeerSenders(Arc<Mutex<Option<Arc<UrgentConnections>>>>);
 
-struct UrgentLanes {
+struct UrgentConnections {
     senders: BTreeMap<NodeId, PeerSender>,
     detours: Detours,
 }
@@ -84,7 +84,7 @@ struct UrgentLanes {
 impl PeerSenders {
     /// Sends a short, urgent message at once. Returns whether it did; otherwise, the executor must send it.
     pub fn send_now(&self, to: NodeId, group: GroupId, message: &PeerMessage) -> bool {
-        message.lane() == Lane::Urgent && self.send(to, [(group, message)].into_iter())
+        message.priority() == Priority::Urgent && self.send(to, [(group, message)].into_iter())
     }
 
     /// Sends short, urgent messages at once, or drops them.
@@ -93,17 +93,17 @@ impl PeerSenders {
     }
 
     fn send<'a>(&self, to: NodeId, messages: impl Iterator<Item = (GroupId, &'a PeerMessage)>) -> bool {
-        let Some(lanes) = self.0.hold().clone() else { return false };
-        let Some(direct) = lanes.senders.get(&to) else { return false };
-        let Some(via) = lanes.detours.via(to) else { return direct.send_now(messages) };
+        let Some(connections) = self.0.hold().clone() else { return false };
+        let Some(direct) = connections.senders.get(&to) else { return false };
+        let Some(via) = connections.detours.via(to) else { return direct.send_now(messages) };
         let wrap = |(group, message)| {
             let mut body = Vec::new();
             put_message(group, message, direct.stamp(), &mut body);
-            lanes.detours.wrap(to, message, body.into())
+            connections.detours.wrap(to, message, body.into())
         };
         let envelopes: Vec<PeerMessage> = messages.map(wrap).collect();
         let envelopes = envelopes.iter().map(|envelope| (DEFAULT_GROUP, envelope));
-        lanes.senders.get(&via).is_some_and(|relay| relay.send_now(envelopes))
+        connections.senders.get(&via).is_some_and(|relay| relay.send_now(envelopes))
     }
 }
 
@@ -168,7 +168,8 @@ impl Peers {
     /// Publishes which connections of the executor at `position` are closed. Returns the state of all connections.
     pub fn share_connections(&self, position: usize) -> BTreeMap<NodeId, Connection> {
         let shared = &self.node.shared;
-        let closed = self.links.iter().filter(|(_, lanes)| !lanes.iter().all(Outgoing::is_connected));
+        let closed =
+            self.links.iter().filter(|(_, connections)| !connections.iter().all(Outgoing::is_connected));
         shared.monitor.set_closed(position, closed.map(|(id, _)| *id).collect());
         shared.monitor.connections(self.links.keys().copied(), &shared.meters.traffic)
     }
@@ -186,7 +187,7 @@ impl Peers {
         let senders = self.links.iter().map(|(to, [urgent, _])| (*to, urgent.sender().clone())).collect_map();
         let mut detours = Detours::new(node.me);
         detours.set_routes(now, self.bootstrap_id, &routes);
-        *self.senders.0.hold() = Some(Arc::new(UrgentLanes { senders, detours }));
+        *self.senders.0.hold() = Some(Arc::new(UrgentConnections { senders, detours }));
         self.flush();
     }
 
@@ -251,7 +252,7 @@ impl Peers {
         if via.is_none() && !Detours::may_keep(message) {
             return self.send_directly(to, group, message);
         }
-        let Some(direct) = lane(&self.links, to, message) else { return false };
+        let Some(direct) = connection(&self.links, to, message) else { return false };
         let sent = direct.sender().stamp();
         self.body.clear();
         put_message(group, message, sent, &mut self.body);
@@ -268,7 +269,7 @@ impl Peers {
 
     /// Queues a message on the connection to `to`, even if there is a detour. Returns whether it was queued.
     pub fn send_directly(&self, to: NodeId, group: GroupId, message: &PeerMessage) -> bool {
-        lane(&self.links, to, message).is_some_and(|lane| lane.send(group, message))
+        connection(&self.links, to, message).is_some_and(|connection| connection.send(group, message))
     }
 
     /// Takes the responses to requests that could not be sent.
@@ -278,8 +279,8 @@ impl Peers {
 
     /// Writes the queued messages, as far as the sockets accept them now.
     pub fn flush(&self) {
-        for lanes in self.links.values() {
-            lanes.iter().for_each(Outgoing::flush);
+        for connections in self.links.values() {
+            connections.iter().for_each(Outgoing::flush);
         }
     }
 
@@ -291,12 +292,12 @@ impl Peers {
 }
 
 /// The connection that carries this message directly.
-fn lane<'a>(
+fn connection<'a>(
     links: &'a BTreeMap<NodeId, [Outgoing; 2]>,
     to: NodeId,
     message: &PeerMessage,
 ) -> Option<&'a Outgoing> {
-    links.get(&to).map(|[urgent, bulk]| if message.lane() == Lane::Urgent { urgent } else { bulk })
+    links.get(&to).map(|[urgent, bulk]| if message.priority() == Priority::Urgent { urgent } else { bulk })
 }
 
 /// The sources of messages for the thread of an executor.

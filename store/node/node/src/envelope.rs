@@ -1,6 +1,6 @@
 //! A message on its way through a relay.
 
-use crate::lane::Lane;
+use crate::priority::Priority;
 use quorate_types::{Bytes, NodeId, bug, layout};
 
 /// A message with its sender and its receiver. The relay does not decode it.
@@ -12,7 +12,7 @@ pub struct Envelope {
     pub bootstrap_id: u64,
     /// If set, only this process of the receiver may open it. A later one does not know which requests it has seen.
     pub incarnation: Option<u64>,
-    pub lane: Lane,
+    pub priority: Priority,
     /// Whether it is a message of publish/subscribe. A relay drops these first.
     pub is_pubsub: bool,
     /// The message with its group and the time when it was first sent, in the encoding of the driver.
@@ -48,12 +48,12 @@ impl Envelope {
 }
 
 layout! {
-    struct Envelope { from, to, bootstrap_id, incarnation, lane, is_pubsub, body }
+    struct Envelope { from, to, bootstrap_id, incarnation, priority, is_pubsub, body }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Bytes, Envelope, Handling, Lane, NodeId};
+    use super::{Bytes, Envelope, Handling, NodeId, Priority};
     use crate::bugs;
 
     fn check(me: u64, incarnation: u64, neighbor: u64, expect: Handling) {
@@ -62,7 +62,7 @@ mod tests {
             to: NodeId(2),
             bootstrap_id: 0,
             incarnation: Some(7),
-            lane: Lane::Bulk,
+            priority: Priority::Bulk,
             is_pubsub: false,
             body: Bytes::new(),
         };

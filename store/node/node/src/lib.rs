@@ -22,7 +22,6 @@ mod forwarded;
 mod forwarder;
 mod group;
 mod input;
-mod lane;
 mod link_report;
 pub mod links;
 mod machine;
@@ -30,6 +29,7 @@ mod node;
 mod overload;
 mod peer;
 pub mod plan;
+mod priority;
 mod proximity;
 mod read_rounds;
 mod redis_messages;
@@ -52,7 +52,6 @@ pub use group::restore::{RecoveredLog, restore};
 pub use input::{
     ChunkRequest, Effect, Input, InvalidMessage, LogRequest, ReadRequest, SnapshotChunk, WriteRequest,
 };
-pub use lane::Lane;
 pub use machine::Machine;
 pub use machine::auto_compaction::AutoCompaction;
 pub use machine::failure::MachineFailure;
@@ -69,6 +68,7 @@ pub use machine::tables::{StoredState, TableSpace};
 pub use machine::ticket::{Executed, Ticket, TicketOutcome};
 pub use node::{Loan, Node};
 pub use peer::PeerMessage;
+pub use priority::Priority;
 pub use quorate_consensus::raft::CatchUp;
 pub use quorate_redis_data::PAGE_TABLES;
 pub use redis_messages::{

@@ -1,8 +1,8 @@
 //! The messages between nodes, and their encoding. Each one follows the id of its group.
 
 use crate::envelope::Envelope;
-use crate::lane::Lane;
 use crate::link_report::Report;
+use crate::priority::Priority;
 use crate::redis_messages::RedisMessage;
 use quorate_consensus::raft;
 use quorate_leaderless as leaderless;
@@ -60,27 +60,27 @@ pub enum PeerMessage {
 
 impl PeerMessage {
     #[must_use]
-    pub fn lane(&self) -> Lane {
+    pub fn priority(&self) -> Priority {
         match self {
             PeerMessage::Raft(message) => match &message.body {
                 raft::Body::Append { .. }
                 | raft::Body::SnapshotChunk { .. }
                 | raft::Body::Forward { .. }
-                | raft::Body::RepairResponse { .. } => Lane::Bulk,
-                _ => Lane::Urgent,
+                | raft::Body::RepairResponse { .. } => Priority::Bulk,
+                _ => Priority::Urgent,
             },
             PeerMessage::Checkpoint { .. }
             | PeerMessage::Probe(_)
             | PeerMessage::LowDisk { .. }
             | PeerMessage::Links(_)
             | PeerMessage::Introduction { .. }
-            | PeerMessage::WallClock { .. } => Lane::Urgent,
-            PeerMessage::Envelope(envelope) => envelope.lane,
-            PeerMessage::Monitoring { body } if body.len() <= URGENT_LEN_MAX_BYTES => Lane::Urgent,
-            PeerMessage::Redis(_) | PeerMessage::PubSub(_) | PeerMessage::Monitoring { .. } => Lane::Bulk,
+            | PeerMessage::WallClock { .. } => Priority::Urgent,
+            PeerMessage::Envelope(envelope) => envelope.priority,
+            PeerMessage::Monitoring { body } if body.len() <= URGENT_LEN_MAX_BYTES => Priority::Urgent,
+            PeerMessage::Redis(_) | PeerMessage::PubSub(_) | PeerMessage::Monitoring { .. } => Priority::Bulk,
             PeerMessage::Leaderless(message) => match &message.body {
-                leaderless::Body::Updates { .. } | leaderless::Body::Rows(_) => Lane::Bulk,
-                _ => Lane::Urgent,
+                leaderless::Body::Updates { .. } | leaderless::Body::Rows(_) => Priority::Bulk,
+                _ => Priority::Urgent,
             },
         }
     }

@@ -13,7 +13,7 @@ use quorate_control::Admission;
 use quorate_membership::{Access, AccessRefusal, ClusterMetadata, Member};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::links::{Envelope, Handling};
-use quorate_node::{Lane, PeerMessage};
+use quorate_node::{PeerMessage, Priority};
 use quorate_recovery::Registration;
 use quorate_recovery::{PeerRuns, RunRefusal};
 use quorate_redis_data::pubsub;
@@ -433,9 +433,9 @@ where
                 }
                 received => {
                     let from = hello.from;
-                    let lane = received.1.lane();
+                    let priority = received.1.priority();
                     accepted
-                        .on_message(Origin { from, neighbor: from, lane, access }, &traffic, received)
+                        .on_message(Origin { from, neighbor: from, priority, access }, &traffic, received)
                         .await;
                 }
             }
@@ -449,7 +449,7 @@ struct Origin {
     from: NodeId,
     /// The node on whose connection it has arrived: its sender, or a relay.
     neighbor: NodeId,
-    lane: Lane,
+    priority: Priority,
     /// Which messages of its sender are accepted.
     access: Access,
 }
@@ -464,12 +464,12 @@ impl<F: AsyncFn(NodeId, GroupId, PeerMessage, Time)> Accepted<F> {
                     .await;
             }
             Handling::Open => {
-                let Envelope { from, bootstrap_id, lane, body, .. } = envelope;
+                let Envelope { from, bootstrap_id, priority, body, .. } = envelope;
                 let access = self.peer_directory.known(|known| known.access(from, bootstrap_id));
                 // The relay is not to blame for the content, so its connection stays open.
                 if let (Ok(access), Ok(received)) = (access, frame::message(body)) {
                     let traffic = self.traffic.with(from);
-                    self.on_message(Origin { from, neighbor, lane, access }, &traffic, received).await;
+                    self.on_message(Origin { from, neighbor, priority, access }, &traffic, received).await;
                 }
             }
             Handling::Drop => {}
@@ -482,11 +482,11 @@ impl<F: AsyncFn(NodeId, GroupId, PeerMessage, Time)> Accepted<F> {
         traffic: &PeerTraffic,
         received: (GroupId, PeerMessage, Sent),
     ) {
-        let Origin { from, neighbor, lane, access } = origin;
+        let Origin { from, neighbor, priority, access } = origin;
         let (group, message, sent) = received;
         let node = &self.default_keyspace.node;
         let now = node.clock.now();
-        if lane == Lane::Urgent {
+        if priority == Priority::Urgent {
             traffic.clock.on_urgent(now, sent);
         }
         let sent_at = match message {

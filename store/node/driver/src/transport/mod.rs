@@ -1,6 +1,6 @@
 //! Messages between nodes over TCP.
 //!
-//! Each node connects twice to every other one, with one connection per [`Lane`](quorate_node::Lane). It sends only on
+//! Each node connects twice to every other one, with one connection per [`Priority`](quorate_node::Priority). It sends only on
 //! the connections that it opened. So a heartbeat never waits behind a megabyte of log entries. A connection starts
 //! with a handshake that contains the protocol version, the cluster, the sender and the receiver. So nodes of different
 //! clusters or versions never exchange messages. After it, there are frames:

@@ -1,7 +1,7 @@
-//! Sends messages to one peer on one lane.
+//! Sends messages to one peer on one connection.
 //!
 //! The executor appends frames to a queue and flushes it after each iteration of its loop. The socket takes as much as
-//! it can without waking up a task. The task of the lane writes the rest. Without a connection, messages are dropped,
+//! it can without waking up a task. The task of the connection writes the rest. Without a connection, messages are dropped,
 //! because they would be outdated later.
 //!
 //! A long message is encoded and written on another thread. This can take a tenth of a second, and heartbeats must not
@@ -69,12 +69,12 @@ struct Queue {
     /// In order.
     earlier: VecDeque<PendingFrames>,
     frames: Vec<u8>,
-    /// Whether the task of the lane is writing. Then a flush must not write, because it could mix up the frames.
+    /// Whether the task of the connection is writing. Then a flush must not write, because it could mix up the frames.
     task_writes: bool,
 }
 
 impl Queue {
-    /// Takes the next data for the lane's task. `None` if the data is in `chunk`, which was empty.
+    /// Takes the next data for the connection's task. `None` if the data is in `chunk`, which was empty.
     fn take(&mut self, chunk: &mut Vec<u8>) -> Option<PendingFrames> {
         self.task_writes = true;
         let earlier = self.earlier.pop_front();
@@ -105,7 +105,7 @@ struct Shared {
     clock: Clock,
 }
 
-/// Sends messages on a lane from any thread.
+/// Sends messages on a connection from any thread.
 #[derive(Clone)]
 pub struct PeerSender(Arc<Shared>);
 
@@ -245,7 +245,7 @@ impl Shared {
             match connection.try_write(&queue.frames[written..]) {
                 Ok(len) => written += len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The socket is full or has failed. The lane's task waits until it can write, or gets the error too.
+                // The socket is full or has failed. The connection's task waits until it can write, or gets the error too.
                 Err(_) => break,
             }
         }
@@ -453,7 +453,7 @@ mod tests {
         stream
     }
 
-    /// Runs `peer` at the other end of a lane without messages.
+    /// Runs `peer` at the other end of a connection without messages.
     async fn check(peer: impl AsyncFnOnce(TcpListener)) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addresses = vec![listener.local_addr().unwrap().to_string()];

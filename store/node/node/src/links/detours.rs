@@ -12,8 +12,8 @@
 use super::monitor::Route;
 use crate::coverage_points;
 use crate::envelope::Envelope;
-use crate::lane::Lane;
 use crate::peer::PeerMessage;
+use crate::priority::Priority;
 use quorate_types::{Bytes, NodeId, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -112,9 +112,10 @@ impl Detours {
                 peer.kept().filter(|(kept, _)| now.since(kept.at) < KEPT_FOR)
             {
                 coverage_points::REPEATED_ON_NEW_ROUTE.reach();
-                let lane = Lane::Bulk;
+                let priority = Priority::Bulk;
                 let body = Bytes::copy_from_slice(body);
-                let envelope = Envelope { from, to, bootstrap_id, incarnation, lane, is_pubsub: false, body };
+                let envelope =
+                    Envelope { from, to, bootstrap_id, incarnation, priority, is_pubsub: false, body };
                 repeated.push((route.via.unwrap_or(to), PeerMessage::Envelope(envelope)));
             }
         }
@@ -135,7 +136,7 @@ impl Detours {
             to,
             bootstrap_id: self.bootstrap_id,
             incarnation: None,
-            lane: message.lane(),
+            priority: message.priority(),
             is_pubsub: message.is_pubsub(),
             body,
         })

@@ -2,7 +2,7 @@
 
 /// The priority of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Lane {
+pub enum Priority {
     /// Small messages for elections and reads. They never wait for bulk messages.
     Urgent,
     /// Messages that may be large.
@@ -10,7 +10,7 @@ pub enum Lane {
 }
 
 quorate_types::layout! {
-    enum Lane: "lane" {
+    enum Priority: "priority" {
         1 = Urgent,
         2 = Bulk,
     }
