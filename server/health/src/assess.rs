@@ -19,17 +19,28 @@ pub fn assess(statuses: &[NodeStatus], unreached: &[Unreached]) -> Health {
         return summarized(0, vec![rules::nobody_responds(unreached)], Vec::new(), Vec::new());
     };
     let keyspaces = Keyspace::all(&cluster);
-    let mut findings = rules::all(&cluster, &keyspaces);
-    for finding in &mut findings {
-        finding.since_unix_s = finding.since_unix_s.or_else(|| onset(&cluster, finding));
-    }
-    findings.shared_sort_by_key(|finding| (Reverse(finding.severity), finding.kind));
+    let findings = sorted_findings(&cluster, &keyspaces);
     let nodes = cluster.members.values().map(|member| of_node(member, &keyspaces, &findings)).collect();
     let keyspaces = keyspaces.iter().map(|keyspace| of_keyspace(&cluster, keyspace, &findings)).collect();
     Health {
         events: crate::events::merged(&cluster),
         ..summarized(cluster.unix_s, nested(&cluster, findings), nodes, keyspaces)
     }
+}
+
+/// The findings that follow from one status, without the summaries of [`assess`].
+pub(crate) fn findings_of(status: &NodeStatus) -> Vec<Finding> {
+    let cluster = Cluster::new(std::slice::from_ref(status), &[]).expect("there is a status");
+    sorted_findings(&cluster, &Keyspace::all(&cluster))
+}
+
+fn sorted_findings(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Vec<Finding> {
+    let mut findings = rules::all(cluster, keyspaces);
+    for finding in &mut findings {
+        finding.since_unix_s = finding.since_unix_s.or_else(|| onset(cluster, finding));
+    }
+    findings.shared_sort_by_key(|finding| (Reverse(finding.severity), finding.kind));
+    findings
 }
 
 /// Moves what follows from missing nodes below their finding. `findings` has causes before their consequences.

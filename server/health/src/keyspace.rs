@@ -90,6 +90,14 @@ impl<'a> Keyspace<'a> {
         Keyspace { name: &first.name, declaration: &first.declaration, reports, shards, split }
     }
 
+    /// Whether only some nodes hold each of its shards, so that others can take their place.
+    pub fn is_placed(&self, cluster: &Cluster<'_>) -> bool {
+        let started = cluster.members.values().filter(|member| member.listed.has_started).count();
+        self.declaration.replicas.is_some()
+            || self.declaration.is_placeable()
+                && self.shards.iter().any(|shard| shard.nodes().count() < started)
+    }
+
     /// Whether the memory limit of a node stops its writes.
     pub fn needs_memory(&self) -> bool {
         let evicts = self.declaration.eviction().is_some_and(|eviction| eviction.policy.evicts());
@@ -167,12 +175,19 @@ impl<'a> Shard<'a> {
         let replicas = reports.iter().filter_map(|(_, report)| report.replica.as_ref());
         let due_index = replicas.map(|replica| replica.earlier_index).max().unwrap_or(0);
         let up = shard.nodes().filter(|node| !lacks_leader && cluster.is_up(node));
-        shard.behind =
-            up.filter_map(|node| Some((node, shard.lag_of(node, due_index, reports)?))).collect_map();
+        shard.behind = up
+            .filter_map(|node| Some((node, shard.lag_of(cluster, node, due_index, reports)?)))
+            .collect_map();
         shard
     }
 
-    fn lag_of(&self, node: &str, due_index: u64, reports: &Reports<'a>) -> Option<Behind<'a>> {
+    fn lag_of(
+        &self,
+        cluster: &Cluster<'_>,
+        node: &str,
+        due_index: u64,
+        reports: &Reports<'a>,
+    ) -> Option<Behind<'a>> {
         let own =
             reports.iter().find(|(name, _)| *name == node).and_then(|(_, report)| report.replica.as_ref());
         let follower = self.followers().iter().find(|follower| follower.name == node);
@@ -181,7 +196,12 @@ impl<'a> Shard<'a> {
         let lag = index.map_or(0, |index| due_index.saturating_sub(index));
         let from_leader = follower.and_then(|follower| follower.catching_up.as_ref());
         let catching_up = from_leader.or(own.and_then(|replica| replica.catching_up.as_ref()));
-        let is_new = self.newest.learners.iter().chain(&self.newest.moving_to).any(|name| name == node);
+        // In a large cluster, most members have no vote, and that says nothing about them.
+        let is_learner = cluster
+            .members
+            .get(node)
+            .is_some_and(|member| member.listed.is_learner || !member.listed.has_started);
+        let is_new = is_learner || self.newest.moving_to.iter().any(|name| name == node);
         (lag > 0 || catching_up.is_some()).then_some(Behind { lag, catching_up, is_new })
     }
 

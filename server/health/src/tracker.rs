@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** it keeps one observation per call for [`RECENT_MS`], and one onset per finding.
 
-use crate::assess::assess;
+use crate::assess::findings_of;
 use crate::cluster::{DOWN_MS, STARTING_MS, is_cut_off};
 use crate::events;
 use crate::finding::{Finding, Kind, Severity};
@@ -318,7 +318,7 @@ impl Tracker {
 
     fn assessed(&self, status: &mut NodeStatus) -> Vec<Finding> {
         self.complete(status);
-        assess(std::slice::from_ref(status), &[]).with_effects().cloned().collect()
+        findings_of(status)
     }
 
     /// Their cause is repaired, so they must not be reported as unexplained.
@@ -344,17 +344,19 @@ impl Tracker {
     }
 
     fn refusals(&self, keyspace: usize) -> Vec<RefusalStatus> {
-        let of_cause = |cause| {
-            let counts = || self.counters_of(keyspace).filter_map(|counters| counters.refusals.get(&cause));
-            let error = counts().last().map(|(_, error)| error.clone()).unwrap_or_default();
-            RefusalStatus {
+        let mut by_cause = BTreeMap::new();
+        for (&cause, (count, error)) in self.counters_of(keyspace).flat_map(|counters| &counters.refusals) {
+            let sum = by_cause.entry(cause).or_insert(RefusalStatus {
                 cause,
-                requests: counts().map(|(count, _)| count).sum(),
-                seconds: counts().count() as u64,
-                error,
-            }
-        };
-        RefusalCause::ALL.into_iter().map(of_cause).filter(|refusals| refusals.requests > 0).collect()
+                requests: 0,
+                seconds: 0,
+                error: String::new(),
+            });
+            sum.requests += count;
+            sum.seconds += 1;
+            sum.error.clone_from(error);
+        }
+        by_cause.into_values().filter(|refusals| refusals.requests > 0).collect()
     }
 
     fn busiest_key(&self, keyspace: usize, status: &KeyspaceStatus) -> Option<KeyLoad> {

@@ -30,6 +30,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -70,6 +71,8 @@ pub struct KeyspaceInfo {
     pub shards: Vec<usize>,
     /// The one of them that a split is still creating.
     pub splitting: Option<u8>,
+    /// The members that should vote in any of its shards. Empty if all do, or if it has no leader.
+    pub voters: Vec<String>,
     /// The members that do not have the newest catalog yet.
     pub behind: Vec<String>,
     /// The members without which its last change is not complete.
@@ -116,6 +119,7 @@ impl KeyspaceList {
                 declaration: keyspace.clone(),
                 shards: keyspace.shard_set().iter().collect(),
                 splitting: keyspace.splitting,
+                voters: voters(list, keyspace),
                 behind: behind.clone(),
                 awaited: awaited_members(list, keyspace.id),
             }
@@ -464,4 +468,17 @@ pub(super) fn right(action: Action) -> Right {
         Action::ListKeyspaces | Action::GetKeyspace => Right::User,
         _ => Right::Root,
     }
+}
+
+fn voters(list: &ClusterMetadata, keyspace: &Keyspace) -> Vec<String> {
+    let groups = keyspace
+        .shards()
+        .into_iter()
+        .filter(|_| keyspace.level.has_leader())
+        .filter_map(|group| list.configuration(group));
+    let ids: BTreeSet<_> = groups.flat_map(|members| members.voters().to_vec()).collect();
+    if ids.len() == list.present.len() {
+        return Vec::new();
+    }
+    Vec::from_iter(ids.into_iter().map(|id| list.name_of(id)).collect::<BTreeSet<_>>())
 }

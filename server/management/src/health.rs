@@ -2,7 +2,6 @@
 
 use http::request::Parts;
 use http::{StatusCode, Uri};
-use quorate_consensus::raft::Role;
 use quorate_driver::{Freshness, Keyspace, RequestOptions};
 use quorate_front_end::error;
 use quorate_front_end::etcd::alarm;
@@ -58,7 +57,7 @@ impl Check {
                 view.map(drop).map_err(|failure| error::failure(failure, false))
             }
             Check::CaughtUp => caught_up(server).await,
-            Check::NonLearner if server.default_keyspace().status().role == Some(Role::Learner) => {
+            Check::NonLearner if server.handle.is_learner() => {
                 Err(Status::failed_precondition("etcdserver: rpc not supported for learner"))
             }
             Check::NonLearner => Ok(()),

@@ -50,7 +50,7 @@ impl Args {
             let api = Api::new(&self.connection)?;
             let plan = self.request(&api, false).await.map_err(|failure| match failure {
                 Failure::Unreachable(text) => Failure::Unreachable(format!(
-                    "{text}. This command needs a majority of the nodes. Without one, follow \
+                    "{text}. This command needs a majority of the voters of `default`. Without one, follow \
                      docs/operating/members.md#recover-from-a-lost-majority"
                 )),
                 other => other,

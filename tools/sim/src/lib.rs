@@ -44,6 +44,7 @@ pub mod outcome;
 mod protocol_world;
 pub mod protocols;
 pub mod run;
+pub mod scale;
 pub mod scenario;
 pub mod shrink;
 pub mod trace;

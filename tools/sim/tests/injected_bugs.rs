@@ -141,6 +141,8 @@ const READS: &[Workload] = &[W::Register, W::CompareAndSet];
 /// The limits are about four times what is needed today, so that harmless changes of the random choices do not break
 /// the test.
 const HUNTS: &[Hunt] = &[
+    anywhere(bugs::GROUP_NEVER_WAKES, 1_000),
+    anywhere(bugs::OLD_CLAIMS_KEPT, 2_000),
     in_jobs(bugs::READS_PASS_FENCE, 200, &[W::Register]),
     in_jobs(bugs::FENCE_NEVER_LIFTED, 50, &[W::Register]),
     in_jobs(bugs::ATTEMPT_NEVER_TAKEN_OVER, 50, &[W::Register]),
@@ -355,7 +357,8 @@ const TOO_RARE: [Bug; 12] = [
     bugs::CATALOG_VERSION_UNRECORDED,
 ];
 /// No seed is known that finds these, so their scenarios were written by hand. `tests/found.rs` replays them, too.
-const STAGED: [Bug; 4] = [
+const STAGED: [Bug; 5] = [
+    bugs::CONFIRMATION_HIDES_TERM,
     bugs::OWN_TRANSACTION_MISSED,
     bugs::EARLIER_OUTCOME_ASSUMED,
     bugs::SECOND_READ_IGNORES_LOCKS,

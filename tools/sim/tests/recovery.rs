@@ -108,6 +108,8 @@ fn begin_split(list: &mut ClusterMetadata) {
         splits: [128].into_iter().collect(),
         splitting: Some(128),
         has_leader: true,
+        is_placeable: true,
+        leader_region: None,
         replication_factor: Some(3),
         awaited_version: 0,
         gate: quorate_membership::Gate::default(),

@@ -169,7 +169,7 @@ pub(super) async fn member_promote(call: Rpc, request: pb::MemberPromoteRequest)
         return Err(error::learner_not_ready());
     }
     let list = change(&call, MemberCommand::Promote { id }).await?;
-    settle(&call, |members| members.is_voter(id) && !members.is_joint()).await;
+    settle(&call, |members| list.has_joined(id, members) && !members.is_joint()).await;
     let header = Some(call.header(Revision(0)));
     Reply::new(&pb::MemberPromoteResponse { header, members: members(&call, &list) })
 }

@@ -37,7 +37,7 @@ pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Sta
         raft_applied_index: applied.0,
         errors,
         db_size_in_use: len_bytes(view.live_len_bytes()).clamp(1, db_size),
-        is_learner: !status.members.is_voter(call.server.handle.node_id()),
+        is_learner: call.server.handle.is_learner(),
         storage_version: COMPATIBILITY_LEVEL.to_owned(),
         // 0 means no quota.
         db_size_quota: len_bytes(call.served.keyspace.quota().len_bytes),

@@ -114,7 +114,7 @@ fn down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &
             format!("on {name}; if it runs, read its log or repair its network"),
         );
     if member.listed.is_dead {
-        let advice = "if you do not need it any more: it still counts toward the size of the majority";
+        let advice = "if you do not need it any more";
         finding = finding.fix(format!("quorate member remove {name}"), advice);
     }
     finding = absence(or_replace(finding, name, "if the machine is lost"), cluster, keyspaces, &[name]);
@@ -138,7 +138,7 @@ fn repair_in_ms(
                 .in_state(NodeState::Up)
                 .any(|(other, member)| !member.listed.is_learner && !keeps(shard, other))
     };
-    let mut placed = keyspaces.iter().filter(|keyspace| keyspace.declaration.replicas.is_some());
+    let mut placed = keyspaces.iter().filter(|keyspace| keyspace.is_placed(cluster));
     if member.listed.is_dead || !placed.any(|keyspace| keyspace.shards.iter().any(can_move)) {
         return None;
     }

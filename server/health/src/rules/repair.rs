@@ -18,7 +18,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     }
     for ((reason, command, advice), nodes) in by_reason {
         let is_affected = |keyspace: &Keyspace<'_>| {
-            keyspace.declaration.replicas.is_some()
+            keyspace.is_placed(cluster)
                 && keyspace.shards.iter().any(|shard| shard.nodes().any(|node| nodes.contains(node)))
         };
         let problem = format!("Shards of {} are not copied to other nodes, because {reason}.", list(&nodes));

@@ -7,7 +7,7 @@ use crate::keyspace::{Behind, Keyspace, Shard};
 use crate::status::ShardStatus;
 use crate::text::{bytes, list};
 use crate::tolerance::{is_in, regions};
-use quorate_node::declaration::Level;
+use quorate_node::declaration::{DEFAULT_KEYSPACE, Level};
 use std::collections::BTreeSet;
 
 /// With fewer regions, one of them must hold half of the voters.
@@ -17,8 +17,14 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     if cluster.is_forming() {
         return;
     }
+    let has_majority = keyspaces.iter().any(|keyspace| {
+        keyspace.name == DEFAULT_KEYSPACE && keyspace.shards.iter().all(|shard| shard.has_quorum(cluster))
+    });
     for keyspace in keyspaces {
-        let found = [no_leader(cluster, keyspace), no_quorum(cluster, keyspace).or(too_small(keyspace))];
+        let found = [
+            no_leader(cluster, keyspace, has_majority),
+            no_quorum(cluster, keyspace).or(too_small(keyspace)),
+        ];
         let found = found.into_iter().flatten().chain(differences(keyspace));
         out.extend(found.map(|finding| finding.keyspace(keyspace.name)));
     }
@@ -46,7 +52,7 @@ fn start_nodes(finding: Finding, cluster: &Cluster<'_>, keyspace: &Keyspace<'_>,
     }
 }
 
-fn no_leader(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
+fn no_leader(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, has_majority: bool) -> Option<Finding> {
     let lasted_s = keyspace.shards.iter().filter_map(|shard| shard.leaderless_s).max()?;
     let shards = keyspace.numbers(|shard| shard.leaderless_s.is_some());
     let impact = match keyspace.declaration.level {
@@ -57,9 +63,7 @@ fn no_leader(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> 
     let problem = format!("{} has no leader.", keyspace.part(&shards));
     let finding = Finding::new(Kind::NoLeader, Severity::Critical, problem).impact(impact);
     let mut finding = start_nodes(finding, cluster, keyspace, &shards);
-    let voters = || cluster.members.iter().filter(|(_, member)| !member.listed.is_learner);
-    let has_majority = 2 * voters().filter(|(name, _)| cluster.is_up(name)).count() > voters().count();
-    if has_majority && keyspace.declaration.replicas.is_some() {
+    if has_majority && keyspace.is_placed(cluster) {
         finding.fix += &format!("\n{}", super::RECOVER_SHARDS);
     }
     Some(finding.shards(shards).since(cluster.unix_s.saturating_sub(lasted_s)))

@@ -10,7 +10,6 @@ mod responses;
 
 use crate::monitor;
 use http::request::Parts;
-use quorate_consensus::raft::Role;
 use quorate_driver::PeerTraffic;
 use quorate_front_end::counters::Method;
 use quorate_front_end::gate::{Arrival, Caller, Right};
@@ -51,7 +50,7 @@ async fn metrics(server: &Arc<Server>) -> Response {
     let mut text = MetricsText::default();
     findings::add(&mut text, &collected.health);
     versions(&mut text, server);
-    raft(&mut text, server.default_keyspace());
+    raft(&mut text, server, server.default_keyspace());
     store(&mut text, server);
     log(&mut text, server);
     keyspaces(&mut text, server);
@@ -89,7 +88,7 @@ fn versions(text: &mut MetricsText, server: &Server) {
     text.gauge("quorate_cluster_version", "The version that all members of the cluster support.", version);
 }
 
-fn raft(text: &mut MetricsText, served: &Served) {
+fn raft(text: &mut MetricsText, server: &Server, served: &Served) {
     let status = served.status();
     let applied = served.keyspace.local_view().applied().0;
     let flag = u8::from;
@@ -101,8 +100,8 @@ fn raft(text: &mut MetricsText, served: &Served) {
     text.gauge("etcd_server_is_leader", "Whether this member is the leader.", flag(status.is_leader()));
     text.gauge(
         "etcd_server_is_learner",
-        "Whether this member has no vote.",
-        flag(status.role == Some(Role::Learner)),
+        "Whether this member is a learner.",
+        flag(server.handle.is_learner()),
     );
     let changes = served.leadership.changes();
     text.counter(

@@ -204,7 +204,12 @@ impl Registers {
             // The dataset loses the expiry together with the last element.
             self.load(tables, &RegisterId::expiry(id.key.clone(), id.kind))?;
         }
-        if write.replaces_key {
+        // Most writes replace a string without an expiry. Its only register is cached by now.
+        let is_plain_string = || {
+            show::kind(&self.dataset, &id.key) == Some(Kind::String)
+                && show::value(&self.dataset, &RegisterId::expiry(id.key.clone(), Kind::String)).is_none()
+        };
+        if write.replaces_key && !(id.is_string() && is_plain_string()) {
             self.delete_released(tables, &id.key, &[write.deletes_upto(); Kind::ALL.len()])?;
         }
         Ok(())

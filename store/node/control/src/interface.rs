@@ -118,7 +118,8 @@ impl Cluster<'_> {
     /// The voter that campaigns at once in new groups. Those that respond take turns.
     #[must_use]
     pub fn first_candidate(&self) -> NodeId {
-        let voters: Vec<NodeId> = self.metadata.voters().filter(|id| self.liveness.responds(*id)).collect();
+        let voters: Vec<NodeId> =
+            self.metadata.default_voters().filter(|id| self.liveness.responds(*id)).collect();
         let turn = self.metadata.catalog.keyspaces.len().checked_rem(voters.len());
         turn.map_or(self.me, |turn| voters[turn])
     }

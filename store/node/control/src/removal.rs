@@ -16,7 +16,7 @@ const SHARDS_SHOWN: usize = 12;
 pub struct Removal<'a> {
     cluster: &'a Cluster<'a>,
     id: NodeId,
-    /// The voters of the cluster afterward.
+    /// The other voters of the default keyspace. A new one counts only after they have committed its vote.
     remaining: Configuration,
 }
 
@@ -46,7 +46,7 @@ pub enum RemovalRefusal {
 impl<'a> Removal<'a> {
     #[must_use]
     pub fn new(cluster: &'a Cluster<'a>, id: NodeId) -> Self {
-        let remaining = cluster.metadata.voters().filter(|voter| *voter != id).collect();
+        let remaining = cluster.metadata.default_voters().filter(|voter| *voter != id).collect();
         Removal { cluster, id, remaining: Configuration::of_voters(remaining) }
     }
 
@@ -124,7 +124,11 @@ impl<'a> Removal<'a> {
     fn lacks_voters(&self, group: GroupId) -> Option<Vec<NodeId>> {
         let list = &self.cluster.metadata;
         let known = &(self.cluster.configuration)(group);
-        let stays = |voter| self.responds(voter) && self.remaining.is_voter(voter);
+        let stays = |voter| {
+            self.responds(voter)
+                && voter != self.id
+                && list.present.get(&voter).is_some_and(|member| !member.is_learner)
+        };
         let Some(placement) = list.placement(group) else {
             return (!self.remaining.has_quorum(|voter| stays(voter) && known.is_voter(voter)))
                 .then(Vec::new);

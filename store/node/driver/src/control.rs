@@ -47,6 +47,13 @@ impl Handle {
         })
     }
 
+    /// Whether this node is a learner in the sense of etcd: it is declared as one, or is still joining.
+    #[must_use]
+    pub fn is_learner(&self) -> bool {
+        let metadata = self.metadata();
+        !metadata.has_joined(self.inner.me, &self.default_keyspace().shard().group.status.borrow().members)
+    }
+
     /// The newest metadata on this node. It can be old.
     #[must_use]
     pub fn metadata(&self) -> Arc<ClusterMetadata> {

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 
 /// With more messages, the oldest ones are dropped.
-const COUNT_MAX: usize = 2048;
+const COUNT_MAX: usize = quorate_node::declaration::MAX_SHARDS;
 /// Longer messages are dropped.
 const LEN_MAX_BYTES: usize = 256;
 

@@ -27,14 +27,15 @@ use quorate_membership::MemberCommand;
 use quorate_membership::failure_detector::MemberState;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{
-    Effect, Input, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, Shard, WriteRequest,
+    Effect, Input, Lane, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, Shard,
+    WriteRequest,
 };
 use quorate_os::run_queue_delay;
 use quorate_recovery::LogChange;
 use quorate_redis_data::UnixMs;
 use quorate_types::codec::decode_whole;
 use quorate_types::{Bytes, GroupId, Lock, NodeId, Term, Time};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -56,6 +57,8 @@ pub struct Executor {
     position: usize,
     /// Decides for the shards of this executor.
     core: Node,
+    /// The nodes that they need. `None`: any node.
+    needed: Option<BTreeSet<NodeId>>,
     loans: Loans,
     shards: BTreeMap<GroupId, Arc<ShardHandle>>,
     /// The keyspace that contains the list of members.
@@ -90,6 +93,7 @@ impl Executor {
     /// Must be called on the executor's own thread, inside a `LocalSet`.
     pub fn new(
         position: usize,
+        lane: Lane,
         default: Keyspace,
         peers: Peers,
         inbox: InboxReceiver,
@@ -99,7 +103,8 @@ impl Executor {
         let now = node.clock.now();
         let mut executor = Executor {
             position,
-            core: Node::new(),
+            core: Node::of_lane(lane),
+            needed: None,
             loans: Loans::default(),
             shards: BTreeMap::new(),
             peers,
@@ -119,6 +124,7 @@ impl Executor {
             runtime: Handle::current(),
             has_stopped: false,
         };
+        executor.publish_shards();
         executor.link_members();
         executor
     }
@@ -173,8 +179,10 @@ impl Executor {
             return;
         }
         self.status_at = now + POLL_INTERVAL;
+        if self.core.has_changed() {
+            self.publish_shards();
+        }
         self.publish_statuses(now);
-        self.stalls.iter().for_each(|stalls| stalls.set_keepalives(&self.core));
         let monitor = &self.node.shared.monitor;
         let advise = |known: &mut _| monitor.with(|monitor| monitor.advise(known, &mut self.advice));
         for input in self.node.peer_directory.known(advise) {
@@ -320,9 +328,7 @@ impl Executor {
 
     /// Connects this node with all members and with removed nodes that are still needed. Closes other connections.
     fn link_members(&mut self) {
-        let needs = self.core.needs();
-        self.peers.keep_to(&self.node.peer_directory.addresses(), needs.members.as_ref());
-        self.node.peer_directory.set_needs(self.position, needs);
+        self.peers.keep_to(&self.node.peer_directory.addresses(), self.needed.as_ref());
         let now = self.node.clock.now();
         let connections = self.peers.share_connections(self.position);
         if self.position == 0 {
@@ -354,6 +360,7 @@ impl Executor {
         while let Some((group, (writes, reads))) = round.requests.pop_first() {
             self.core.step(now, Input::Requests { group, writes, reads }, &mut round.effects);
         }
+        self.core.flush(now, &mut round.effects);
         if self.core.next_deadline().is_some_and(|deadline| deadline <= now) {
             self.tick(now, &mut round.effects);
         }
@@ -470,7 +477,6 @@ impl Executor {
                 status.leader = leader;
             });
         }
-        self.stalls.iter().for_each(|stalls| stalls.set_keepalives(&self.core));
         self.apply(group, MachineInput::Role { term, leads });
     }
 
@@ -592,6 +598,14 @@ impl Executor {
             self.node.shared.fail(NodeFailure::Removed);
         }
         self.node.shared.set_leaving(self.node.peer_directory.known(|known| known.is_leaving()));
+    }
+
+    /// Updates what follows from the state of the shards. An idle lane skips this.
+    fn publish_shards(&mut self) {
+        let needs = self.core.needs();
+        self.needed.clone_from(&needs.members);
+        self.node.peer_directory.set_needs(self.position, needs);
+        self.stalls.iter().for_each(|stalls| stalls.set_keepalives(&self.core));
         for shard in self.core.changed_shards() {
             if let Some(shared) = self.shards.get(&shard.id()).map(|handle| &handle.group) {
                 publish_shard(shared, shard, &self.node);

@@ -2,17 +2,22 @@
 
 use crate::actors;
 use crate::executor::{Executor, Workers};
-use crate::inbox::{Inbox, InboxReceiver, inbox};
+use crate::inbox::{InboxReceiver, inbox};
 use crate::keepalive::{Monitors, StallMonitor};
 use crate::keyspace::Keyspace;
-use crate::peers::{PeerSenders, Peers, Source, introduction, receive_from_peers};
+use crate::lanes::{LaneHandle, LaneKind, Lanes};
+use crate::peers::{PeerSenders, Peers, introduction, receive_from_peers};
 use crate::shared_executor::SharedExecutor;
 use crate::start_error::StartError;
 use crate::threads::Threads;
 use crate::transport::{Hello, PeerSecurity};
+use quorate_node::{Lane, Priority};
 use quorate_types::Lock;
+use std::net::TcpListener;
 use std::pin::Pin;
 use std::sync::Arc;
+use tokio::runtime::Handle;
+use tokio::sync::SetOnce;
 
 /// How often an executor polls its sockets while its inbox is never empty, in task polls.
 const SOCKET_POLL_INTERVAL: u32 = 13;
@@ -20,30 +25,38 @@ const SOCKET_POLL_INTERVAL: u32 = 13;
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub struct ExecutorThread {
-    pub inbox: Inbox,
+    pub kind: LaneKind,
+    lane: Lane,
+    lanes: Arc<Lanes>,
+    runtime: Arc<SetOnce<Handle>>,
     receiver: InboxReceiver,
     executor: Arc<SharedExecutor>,
     senders: PeerSenders,
     stalls: Option<StallMonitor>,
-    /// Where messages of peers come from.
-    source: Option<Source>,
+    /// Where it accepts the connections of peers.
+    pub ports: Vec<TcpListener>,
     /// Further tasks for its event loop.
     pub tasks: Vec<Task>,
 }
 
 impl ExecutorThread {
-    pub fn new(source: Option<Source>) -> ExecutorThread {
+    pub fn new(kind: LaneKind, lane: Lane, lanes: Arc<Lanes>) -> (ExecutorThread, LaneHandle) {
         let executor = Arc::<SharedExecutor>::default();
         let (inbox, receiver) = inbox(executor.clone());
-        ExecutorThread {
-            inbox,
+        let handle = LaneHandle { lane, inbox, runtime: Arc::default() };
+        let thread = ExecutorThread {
+            kind,
+            lane,
+            lanes,
+            runtime: handle.runtime.clone(),
             receiver,
             executor,
             senders: PeerSenders::default(),
             stalls: None,
-            source,
+            ports: Vec::new(),
             tasks: Vec::new(),
-        }
+        };
+        (thread, handle)
     }
 
     /// Lets the thread of the `monitors` send keepalives while this executor is stalled.
@@ -64,28 +77,30 @@ impl ExecutorThread {
         workers: Workers,
         threads: &mut Threads,
     ) -> Result<(), StartError> {
-        let ExecutorThread { receiver, executor, senders, source, tasks, stalls, .. } = self;
+        let ExecutorThread { kind, lane, lanes, receiver, executor, senders, ports, tasks, stalls, .. } =
+            self;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .event_interval(SOCKET_POLL_INTERVAL)
             .on_thread_park(actors::run_notified)
             .build()
             .map_err(StartError::System)?;
+        self.runtime.set(runtime.handle().clone()).expect("it starts once");
         threads.spawn("executor", move || {
             let local = tokio::task::LocalSet::new();
             local.block_on(&runtime, async move {
-                let lane = source.as_ref().map_or(0, Source::lane);
-                let hello = Hello { lane, ..introduction(&default_keyspace.node) };
-                let runs_commands = matches!(source, Some(Source::Connections(_)));
+                let hello = Hello {
+                    lane: kind.connection(lane, Priority::Urgent),
+                    ..introduction(&default_keyspace.node)
+                };
+                let runs_commands = kind == LaneKind::Leaderless;
                 for task in tasks {
                     tokio::task::spawn_local(task);
                 }
-                if let Some(source) = source {
-                    receive_from_peers(source, &default_keyspace, &security);
-                }
+                receive_from_peers(ports, &lanes, &default_keyspace, &security);
                 let clock = default_keyspace.node.clock;
                 let peers = Peers::new(default_keyspace.node.clone(), hello, security, senders);
-                let running = Executor::new(position, default_keyspace, peers, receiver, workers);
+                let running = Executor::new(position, lane, default_keyspace, peers, receiver, workers);
                 executor.run(running.with_stall_monitor(stalls), clock, runs_commands).await;
             });
         })?;

@@ -160,7 +160,7 @@ impl Handle {
     /// For how long this node has reached no majority of the voters, not even through relays. It is at least 2 s.
     #[must_use]
     pub fn cut_off_for(&self) -> Option<Duration> {
-        let voters = self.inner.peer_directory.known(|known| known.list().voters().collect());
+        let voters = self.inner.peer_directory.known(|known| known.list().default_voters().collect());
         self.inner
             .shared
             .monitor

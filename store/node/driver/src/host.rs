@@ -106,7 +106,6 @@ impl Host {
         self.node.publish_generation();
         self.node.early_messages.deliver(&registry);
         for shard in purged.iter().flat_map(|hosted| hosted.shards.iter()) {
-            self.executors.release(&shard.inbox);
             shard.apply.close();
             shard.group.release_data();
             let change = ShardChange::Close { group: shard.group.id, done: done.clone() };
@@ -121,18 +120,18 @@ impl Host {
     /// Gives new shards to executors, and adds them to `registry`.
     fn open(&mut self, groups: Vec<OpenedGroup>, replicas: Vec<OpenedReplica>, registry: &mut Registry) {
         for opened in groups {
-            let setup = self.place(&opened.keyspace, registry);
+            let setup = self.place(&opened.keyspace, opened.group.id(), registry);
             let (shard, handle) = self.with_machine(&setup, opened);
             self.add(shard, handle, &setup.hosted, registry);
         }
         for opened in replicas {
-            let setup = self.place(&opened.keyspace, registry);
+            let setup = self.place(&opened.keyspace, opened.replica.id(), registry);
             let (shard, handle) = self.with_replica(&setup, opened);
             self.add(shard, handle, &setup.hosted, registry);
         }
     }
 
-    fn place(&mut self, keyspace: &Keyspace, registry: &mut Registry) -> Setup {
+    fn place(&mut self, keyspace: &Keyspace, shard: GroupId, registry: &mut Registry) -> Setup {
         let HandleInner { config, clock, shared, .. } = &*self.node;
         let hosted = registry.keyspaces.entry(keyspace.id).or_insert_with(|| {
             let timeout = config.timing.request_timeout();
@@ -150,7 +149,7 @@ impl Host {
         });
         let declaration = hosted.shards.get(0).map(|first| first.group.declaration.clone());
         let declaration = declaration.unwrap_or_else(|| Arc::new(ArcSwap::from_pointee(keyspace.clone())));
-        let inbox = self.executors.place(keyspace);
+        let inbox = self.executors.place(keyspace, shard);
         Setup { declaration, hosted: hosted.clone(), inbox }
     }
 

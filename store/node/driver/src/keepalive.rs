@@ -16,7 +16,7 @@ type Keepalives = BTreeMap<NodeId, Vec<(GroupId, PeerMessage)>>;
 
 /// What other threads know about the progress of an executor.
 #[derive(Default)]
-pub struct Activity {
+struct Activity {
     /// When its own thread last began a round.
     ran_at: AtomicU64,
     keepalives: Mutex<Arc<Keepalives>>,
@@ -27,20 +27,13 @@ pub struct Activity {
 pub struct StallMonitor {
     detector: StallDetector,
     own: Arc<Activity>,
-    /// The executor whose thread reads the messages for all groups. If it is stalled, so are the others.
-    reader: Arc<Activity>,
     /// Stalls up to this time were reported.
     reported_until: Time,
 }
 
 impl StallMonitor {
-    pub fn new(
-        now: Time,
-        detector: StallDetector,
-        own: Arc<Activity>,
-        reader: Arc<Activity>,
-    ) -> StallMonitor {
-        let monitor = StallMonitor { detector, own, reader, reported_until: now };
+    pub fn new(now: Time, detector: StallDetector) -> StallMonitor {
+        let monitor = StallMonitor { detector, own: Arc::default(), reported_until: now };
         monitor.on_own_round();
         monitor
     }
@@ -58,7 +51,7 @@ impl StallMonitor {
 
     /// When the executor's own thread must run again.
     pub fn next_deadline(&self) -> Time {
-        Time(self.own.ran_at.load(Ordering::Relaxed)) + self.detector.interval()
+        self.ran_at() + self.detector.interval()
     }
 
     /// Keeps the keepalives of the executor's groups for the next stall.
@@ -71,7 +64,7 @@ impl StallMonitor {
     }
 
     fn ran_at(&self) -> Time {
-        Time(self.own.ran_at.load(Ordering::Relaxed).min(self.reader.ran_at.load(Ordering::Relaxed)))
+        Time(self.own.ran_at.load(Ordering::Relaxed))
     }
 
     fn due_keepalives(&self, now: Time) -> Option<Arc<Keepalives>> {
@@ -97,28 +90,19 @@ pub fn send_keepalives(executors: &Monitors, clock: Clock, stop: &Receiver<()>) 
 
 #[cfg(test)]
 mod tests {
-    use super::{Activity, StallDetector, StallMonitor};
+    use super::{StallDetector, StallMonitor};
     use quorate_types::Time;
-    use std::sync::Arc;
     use std::time::Duration;
 
     #[test]
-    fn an_executor_is_stalled_while_the_reader_of_its_messages_is() {
+    fn an_executor_is_stalled_until_its_own_thread_reads_its_messages() {
         let ms = Duration::from_millis;
         let at = Time::from_millis;
-        let detector = StallDetector::new(ms(50), ms(300));
-        let activity = Arc::<Activity>::default();
-        let mut reader = StallMonitor::new(at(0), detector, activity.clone(), activity.clone());
-        let mut other = StallMonitor::new(at(0), detector, Arc::default(), activity);
-        let run = |monitor: &mut StallMonitor, now| {
-            let stalled = monitor.begin_round(at(now));
-            monitor.on_own_round();
-            stalled
-        };
-        assert_eq!([25, 50, 75].map(|now| run(&mut other, now)), [0, 20, 25].map(ms));
-        assert!(other.due_keepalives(at(76)).is_some() && reader.due_keepalives(at(76)).is_some());
-        assert_eq!(run(&mut reader, 80), ms(50));
-        assert!(other.due_keepalives(at(81)).is_none() && reader.due_keepalives(at(81)).is_none());
-        assert_eq!((run(&mut other, 100), other.next_deadline()), (ms(0), at(125)));
+        let mut monitor = StallMonitor::new(at(0), StallDetector::new(ms(50), ms(300)));
+        assert_eq!([25, 50, 75].map(|now| monitor.begin_round(at(now))), [0, 20, 25].map(ms));
+        assert!(monitor.due_keepalives(at(76)).is_some());
+        monitor.on_own_round();
+        assert!(monitor.due_keepalives(at(76)).is_none());
+        assert_eq!(monitor.next_deadline(), at(100));
     }
 }

@@ -63,6 +63,7 @@ mod job_queue;
 mod jobs;
 mod keepalive;
 mod keyspace;
+mod lanes;
 mod load_meter;
 mod loans;
 mod log_thread;

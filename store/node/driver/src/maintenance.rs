@@ -25,6 +25,8 @@ const PERSIST_INTERVAL: Duration = Duration::from_secs(30);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the limits of the log are computed.
 const LIMIT_INTERVAL: Duration = Duration::from_millis(250);
+/// The same while nothing is written. It looks at the tables of each keyspace.
+const IDLE_LIMIT_INTERVAL: Duration = Duration::from_secs(5);
 /// A snapshot is released if nobody has read from it for this time, or up to twice as long.
 const FORGET_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -46,6 +48,8 @@ pub struct Maintenance {
     reader: Option<WalReader>,
     /// The limits that the log has, and when they were computed.
     limits: (RetentionLimits, Instant),
+    /// How much the log had written then.
+    limited_at_bytes: u64,
     /// When the tables were last made durable, and how much the log had written then.
     persisted: (Instant, u64),
     forgot_at: Instant,
@@ -56,7 +60,16 @@ impl Maintenance {
         let now = Instant::now();
         let limits = (RetentionLimits::NONE, now);
         let persisted = (now, 0);
-        Maintenance { node, groups: BTreeMap::new(), log, reader, limits, persisted, forgot_at: now }
+        Maintenance {
+            node,
+            groups: BTreeMap::new(),
+            log,
+            reader,
+            limits,
+            limited_at_bytes: u64::MAX,
+            persisted,
+            forgot_at: now,
+        }
     }
 
     /// Runs until [`MaintenanceJob::Stop`], and then makes the tables durable once more.
@@ -125,10 +138,13 @@ impl Maintenance {
     }
 
     fn limit_log(&mut self) {
-        if self.limits.1.elapsed() < LIMIT_INTERVAL {
+        let shared = &self.node.shared;
+        let written_bytes = shared.log_written_bytes.load(Ordering::Relaxed);
+        let is_idle = written_bytes == self.limited_at_bytes && !shared.disk_space.is_low_here();
+        if self.limits.1.elapsed() < if is_idle { IDLE_LIMIT_INTERVAL } else { LIMIT_INTERVAL } {
             return;
         }
-        let shared = &self.node.shared;
+        self.limited_at_bytes = written_bytes;
         // The shards of a keyspace share their tables.
         let registry = self.node.registry.load_full();
         let tables =

@@ -2,14 +2,14 @@
 
 use crate::config::NodeConfig;
 use crate::handle::HandleInner;
-use crate::inbox::Event;
 use crate::keyspace::Keyspace;
+use crate::lanes::Lanes;
 use crate::membership::MembersChanged;
 use crate::peer_directory::REDIS_SCHEME;
 use crate::start_error::StartError;
 use crate::transport::{
-    Accepted, Hello, Outgoing, PROTOCOL_VERSION, PeerSecurity, PeerSender, PlainConnection, REPLICAS_LANE,
-    accept_peers, put_message, read_connections, register_with_all,
+    Accepted, Hello, Outgoing, PROTOCOL_VERSION, PeerSecurity, PeerSender, accept_peers, put_message,
+    register_with_all,
 };
 use quorate_membership::ClusterVersion;
 use quorate_node::declaration::DEFAULT_GROUP;
@@ -19,7 +19,6 @@ use quorate_types::{Bytes, CollectMap, GroupId, Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::{Arc, Mutex};
-use tokio::sync::{mpsc, watch};
 
 /// Creates the protection of the peer port.
 ///
@@ -155,7 +154,10 @@ impl Peers {
         });
         for (to, addresses) in addresses {
             if !self.links.contains_key(to) {
-                self.links.insert(*to, [self.dial(*to, addresses, 0), self.dial(*to, addresses, 1)]);
+                self.links.insert(
+                    *to,
+                    [self.dial(*to, addresses, Priority::Urgent), self.dial(*to, addresses, Priority::Bulk)],
+                );
             }
         }
         let bootstrap_id = self.node.peer_directory.bootstrap_id();
@@ -223,8 +225,8 @@ impl Peers {
         }
     }
 
-    fn dial(&self, to: NodeId, addresses: &[String], lane: u8) -> Outgoing {
-        let hello = Hello { to, lane: self.hello.lane + lane, ..self.hello.clone() };
+    fn dial(&self, to: NodeId, addresses: &[String], priority: Priority) -> Outgoing {
+        let hello = Hello { to, lane: self.hello.lane | priority as u8, ..self.hello.clone() };
         let peer_directory = self.node.peer_directory.clone();
         let traffic = self.node.shared.meters.traffic.with(to);
         Outgoing::start(
@@ -300,68 +302,34 @@ fn connection<'a>(
     links.get(&to).map(|[urgent, bulk]| if message.priority() == Priority::Urgent { urgent } else { bulk })
 }
 
-/// The sources of messages for the thread of an executor.
-pub enum Source {
-    /// The ports for peers. Connections of replicas without a leader move to the thread of such replicas, if there is
-    /// one.
-    Ports(Vec<TcpListener>, watch::Receiver<Option<mpsc::Sender<PlainConnection>>>),
-    /// Connections that have moved.
-    Connections(mpsc::Receiver<PlainConnection>),
-}
-
-impl Source {
-    /// The first lane of connections to peers from the same thread.
-    pub fn lane(&self) -> u8 {
-        if matches!(self, Source::Connections(_)) { REPLICAS_LANE } else { 0 }
-    }
-}
-
-/// Passes the messages of peers to the executors of their groups.
-pub fn receive_from_peers(source: Source, default_keyspace: &Keyspace, security: &PeerSecurity) {
-    let accepted = |to_replicas| {
-        let node = default_keyspace.node.clone();
-        let deliver = async move |from, group, message, sent_at| {
-            if let PeerMessage::PubSub(message) = message {
-                node.shared.pubsub.receive(from, message);
-            } else {
-                let input = Input::Peer { from, group, message, sent_at };
-                let shard = node.registry.load().shards.get(&group).cloned();
-                match shard {
-                    Some(shard) => shard.inbox.message(Event::Input(input)).await,
-                    None => node.early_messages.push(input),
-                }
-            }
-        };
-        let HandleInner { cluster, me, peer_directory, shared, .. } = &*default_keyspace.node;
-        Accepted {
+/// Accepts the connections of peers on these ports, and passes them to the `lanes`.
+pub fn receive_from_peers(
+    ports: Vec<TcpListener>,
+    lanes: &Arc<Lanes>,
+    default_keyspace: &Keyspace,
+    security: &PeerSecurity,
+) {
+    let HandleInner { cluster, me, peer_directory, shared, config, .. } = &*default_keyspace.node;
+    let count = ports.len();
+    for port in ports {
+        let accepted = Accepted {
             cluster: *cluster,
             me: *me,
             security: security.clone(),
             peer_directory: peer_directory.clone(),
             default_keyspace: default_keyspace.clone(),
             traffic: shared.meters.traffic.clone(),
-            to_replicas,
-            deliver,
-        }
-    };
-    match source {
-        Source::Connections(connections) => {
-            tokio::task::spawn_local(read_connections(connections, accepted(None)));
-        }
-        Source::Ports(listeners, to_replicas) => {
-            let handshakes_max = default_keyspace.node.config.handshakes_max(listeners.len());
-            for listener in listeners {
-                match tokio::net::TcpListener::from_std(listener) {
-                    Ok(listener) => {
-                        tokio::task::spawn_local(accept_peers(
-                            listener,
-                            handshakes_max,
-                            accepted(Some(to_replicas.clone())),
-                        ));
-                    }
-                    Err(error) => tracing::error!(%error, "cannot listen for peers"),
-                }
+            lanes: lanes.clone(),
+        };
+        match tokio::net::TcpListener::from_std(port) {
+            Ok(listener) => {
+                drop(tokio::task::spawn_local(accept_peers(
+                    listener,
+                    config.handshakes_max(count),
+                    accepted,
+                )));
             }
+            Err(error) => tracing::error!(%error, "cannot listen for peers"),
         }
     }
 }

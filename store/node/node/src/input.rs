@@ -154,7 +154,8 @@ impl Input {
     #[must_use]
     pub fn group(&self) -> Option<GroupId> {
         match self {
-            Input::DiskFailed
+            Input::Peer { message: PeerMessage::Lane { .. }, .. }
+            | Input::DiskFailed
             | Input::Members { .. }
             | Input::Suspected { .. }
             | Input::Distances { .. }

@@ -1,22 +1,29 @@
 //! The shards of one node.
 
 use crate::declaration::{DEFAULT_GROUP, Keyspace};
+use crate::elections::Elections;
 use crate::forwarded::fail;
-use crate::group::Group;
+use crate::group::{Group, non_members};
+use crate::heartbeats::{self, Heartbeats};
 use crate::input::{Effect, Input};
+use crate::lane::{Lane, LaneMessage, ReadRound, Topic};
 use crate::overload::Overload;
 use crate::peer::PeerMessage;
 use crate::replica::Replica;
+use crate::rounds::{Rounds, Share, Work};
 use crate::shard::Shard;
+use quorate_consensus::raft::{Body, Message};
 use quorate_membership::GroupNeeds;
 use quorate_types::{GroupId, NodeId, RequestFailure, Time, bug};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::discriminant;
 
-/// The replication side of a node, or of those shards that share an executor.
+/// The replication side of a [`Lane`]. Call [`Node::flush`] after each batch of inputs.
 #[derive(Default)]
 pub struct Node {
+    lane: Lane,
     shards: BTreeMap<GroupId, Hosted>,
+    shared: Shared,
     /// The newest input of each kind that describes a lasting state of the node. Later shards get these first.
     lasting: Vec<Input>,
     /// Whether inputs wait until their shard is [lent](Node::lend).
@@ -25,6 +32,33 @@ pub struct Node {
     waiting: BTreeMap<GroupId, Inputs>,
     /// The shards that are lent, with the members that each one needs.
     lent: BTreeMap<GroupId, Vec<NodeId>>,
+}
+
+/// What the shards of a lane have in common.
+#[derive(Default)]
+struct Shared {
+    /// For each [`Topic`], from the first Raft group on.
+    heartbeats: Option<[Heartbeats; 2]>,
+    /// For each kind of [`Work`].
+    rounds: [Rounds; 2],
+    elections: Elections,
+    /// No shard needs a tick before this time. It is exact after a tick, so other steps need not look at all shards.
+    earliest: Option<Time>,
+    /// Whether a shard has taken a step since [`Node::changed_shards`].
+    has_changed: bool,
+}
+
+impl Shared {
+    fn schedule(&mut self, deadline: Option<Time>) {
+        self.earliest = earlier(self.earliest, deadline);
+    }
+}
+
+fn earlier(one: Option<Time>, other: Option<Time>) -> Option<Time> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
+    }
 }
 
 type Inputs = VecDeque<(Time, Input)>;
@@ -50,7 +84,7 @@ impl Loan {
         let Some((arrived_at, input)) = self.inputs.pop_front() else { return false };
         let is_overloaded = self.hosted.overload.refuses(now, now.since(arrived_at));
         if !(is_overloaded && refuse(&input, &mut self.effects)) {
-            self.hosted.step(arrived_at, input, &mut self.effects);
+            self.hosted.step(arrived_at, input, &mut Shared::default(), &mut self.effects);
         }
         true
     }
@@ -76,21 +110,85 @@ struct Hosted {
     /// Whether it has taken a step since the last call of [`Node::changed_shards`].
     has_changed: bool,
     overload: Overload,
+    /// For each kind of [`Work`].
+    shares: [Share; 2],
 }
 
 impl Hosted {
-    fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
-        self.shard.step(now, input, out);
+    fn step(&mut self, now: Time, input: Input, shared: &mut Shared, out: &mut Vec<Effect>) {
+        if let (Shard::Raft(group), Some(heartbeats)) = (&mut self.shard, &mut shared.heartbeats) {
+            group.prepare_step(now, &input, heartbeats);
+            group.step(now, input, out);
+            group.finish_step(now, heartbeats);
+            if group.raft.leader().is_some() {
+                shared.elections.on_ended(group.id);
+            }
+            for work in Work::ALL {
+                shared.rounds[work as usize].on_progress(
+                    now,
+                    &mut self.shares[work as usize],
+                    work.progress(group.raft()),
+                );
+            }
+        } else {
+            self.shard.step(now, input, out);
+        }
+        self.on_changed(shared);
+    }
+
+    fn on_changed(&mut self, shared: &mut Shared) {
         self.has_changed = true;
         self.deadline = self.shard.next_deadline();
+        shared.has_changed = true;
+        shared.schedule(self.deadline);
+    }
+
+    /// Call this before a regular tick. If that would start an election, the group may have to wait for its turn.
+    fn queue_election(&mut self, now: Time, shared: &mut Shared) {
+        let (Shard::Raft(group), Some(heartbeats)) = (&mut self.shard, &shared.heartbeats) else { return };
+        if group.id == DEFAULT_GROUP || !group.raft.is_election_due(now) {
+            return;
+        }
+        group.hear_partners(now, Topic::Replication, heartbeats);
+        let until = now + group.raft.config().election_timeout_max;
+        if group.raft.is_election_due(now) && !shared.elections.admit(now, group.id, group.raft.term(), until)
+        {
+            group.raft.skip_election(now);
+        }
+    }
+
+    /// The rounds for which this input waits. It never overtakes one of its kind.
+    fn round_for(&self, now: Time, input: &Input) -> Option<Work> {
+        let raft = self.shard.raft_group()?.raft();
+        let work = Work::of(input, raft)?;
+        let share = &self.shares[work as usize];
+        (share.is_waiting() || share.pace.is_quick(now) && !raft.leads_alone()).then_some(work)
+    }
+
+    /// Whether it needs an input for all shards.
+    fn needs(&self, now: Time, input: &Input) -> bool {
+        match input {
+            Input::Tick { .. } => self.deadline.is_some_and(|deadline| deadline <= now),
+            Input::Stalled { .. } => {
+                self.deadline.is_some()
+                    && !self.shard.raft_group().is_some_and(|group| group.is_quiescent(Topic::Replication))
+            }
+            _ => true,
+        }
     }
 }
 
 impl Node {
-    /// A node without shards.
+    /// The only lane of a node, without shards.
     #[must_use]
     pub fn new() -> Self {
         Node::default()
+    }
+
+    /// One of several lanes, without shards.
+    #[must_use]
+    pub fn of_lane(lane: Lane) -> Self {
+        Node { lane, ..Node::default() }
     }
 
     /// Adds a shard, at any time. A replica without a leader then needs an [`Input::Tick`] before its first request.
@@ -99,9 +197,31 @@ impl Node {
     /// If the node already has this shard.
     pub fn add(&mut self, now: Time, shard: Shard, out: &mut Vec<Effect>) {
         let id = shard.id();
-        let deadline = shard.next_deadline();
-        let mut hosted = Hosted { shard, deadline, has_changed: true, overload: Overload::default() };
-        self.lasting.iter().for_each(|input| hosted.step(now, input.clone(), out));
+        assert!(self.lane.has(id), "shard {id} belongs to another lane");
+        if let Some(config) = shard.raft_group().map(|group| group.raft().config()) {
+            self.shared.heartbeats.get_or_insert_with(|| {
+                [
+                    // Followers wake before their election timers can expire, so that they replace a leader as fast as
+                    // busy ones.
+                    Heartbeats::new(
+                        self.lane,
+                        Topic::Replication,
+                        config.heartbeat_interval,
+                        config.election_timeout_min,
+                    ),
+                    Heartbeats::new(self.lane, Topic::Leaders, non_members::INTERVAL, non_members::TIMEOUT),
+                ]
+            });
+        }
+        let mut hosted = Hosted {
+            shard,
+            deadline: None,
+            has_changed: true,
+            overload: Overload::default(),
+            shares: Default::default(),
+        };
+        hosted.on_changed(&mut self.shared);
+        self.lasting.iter().for_each(|input| hosted.step(now, input.clone(), &mut self.shared, out));
         assert!(self.shards.insert(id, hosted).is_none(), "shard {id} was added twice");
     }
 
@@ -113,49 +233,204 @@ impl Node {
             assert!(!self.lent.contains_key(&group), "a loan ends before a declaration");
             let Some(hosted) = self.shards.get_mut(&group) else { continue };
             for (at, input) in self.waiting.remove(&group).into_iter().flatten() {
-                hosted.step(at, input, out);
+                hosted.step(at, input, &mut self.shared, out);
             }
             match &mut hosted.shard {
                 Shard::Raft(group) => group.declare(now, keyspace),
                 Shard::Leaderless(replica) => replica.declare(now, keyspace, out),
             }
-            members.into_iter().for_each(|members| hosted.step(now, members.clone(), out));
+            members.into_iter().for_each(|members| hosted.step(now, members.clone(), &mut self.shared, out));
         }
     }
 
     /// Removes a shard. Its requests get no response.
     pub fn remove(&mut self, group: GroupId) -> Option<Shard> {
         self.waiting.remove(&group);
-        self.shards.remove(&group).map(|hosted| hosted.shard)
+        let mut shard = self.shards.remove(&group)?.shard;
+        self.shared.has_changed = true;
+        if let (Shard::Raft(group), Some(heartbeats)) = (&mut shard, &mut self.shared.heartbeats) {
+            Topic::ALL.into_iter().for_each(|topic| group.set_claim(topic, None, heartbeats));
+        }
+        Some(shard)
     }
 
     /// Processes one input, and appends the effects to `out`. An input for an unknown shard is ignored, as if the
     /// network had lost it.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
-        if let Some(group) = input.group() {
-            if self.lends {
-                self.enqueue(now, group, input, out);
-            } else if let Some(shard) = self.shards.get_mut(&group) {
-                shard.step(now, input, out);
+        match (input.group(), input) {
+            (Some(group), input) if self.lends => self.enqueue(now, group, input, out),
+            (Some(group), input) => {
+                let Some(hosted) = self.shards.get_mut(&group) else { return };
+                match hosted.round_for(now, &input) {
+                    Some(work) => {
+                        self.shared.rounds[work as usize].hold(input, &mut hosted.shares[work as usize]);
+                    }
+                    None => {
+                        let first = out.len();
+                        let is_read = hosted
+                            .shard
+                            .raft_group()
+                            .is_some_and(|group| Work::of(&input, group.raft()) == Some(Work::Reads));
+                        hosted.step(now, input, &mut self.shared, out);
+                        if is_read {
+                            share_confirmations(self.lane, first, out);
+                        }
+                    }
+                }
             }
+            (None, Input::Peer { from, message: PeerMessage::Lane { lane, message }, .. }) => {
+                self.on_lane_message(now, from, lane, message, out);
+            }
+            (None, input) => self.step_all(now, &input, out),
+        }
+    }
+
+    fn step_all(&mut self, now: Time, input: &Input, out: &mut Vec<Effect>) {
+        let is_tick = matches!(input, Input::Tick { .. });
+        match input {
+            Input::Tick { .. } => self.tick_heartbeats(now, out),
+            Input::Stalled { duration } => self
+                .shared
+                .heartbeats
+                .iter_mut()
+                .flatten()
+                .for_each(|heartbeats| heartbeats.on_stalled(now, *duration)),
+            _ => {
+                self.lasting.retain(|earlier| discriminant(earlier) != discriminant(input));
+                self.lasting.push(input.clone());
+            }
+        }
+        if is_tick && self.shared.earliest.is_none_or(|earliest| now < earliest) {
             return;
         }
-        let is_tick = matches!(input, Input::Tick { .. });
-        if !is_tick && !matches!(input, Input::Stalled { .. }) {
-            self.lasting.retain(|earlier| discriminant(earlier) != discriminant(&input));
-            self.lasting.push(input.clone());
+        self.shared.earliest = None;
+        for (group, hosted) in &mut self.shards {
+            if !hosted.needs(now, input) {
+                self.shared.schedule(hosted.deadline);
+            } else if self.lends {
+                self.waiting.entry(*group).or_default().push_back((now, input.clone()));
+            } else {
+                if is_tick {
+                    hosted.queue_election(now, &mut self.shared);
+                }
+                hosted.step(now, input.clone(), &mut self.shared, out);
+            }
         }
-        let is_due = |shard: &Hosted| !is_tick || shard.deadline.is_some_and(|deadline| deadline <= now);
-        if !self.lends {
-            return self
-                .shards
-                .values_mut()
-                .filter(|shard| is_due(shard))
-                .for_each(|shard| shard.step(now, input.clone(), out));
-        }
-        let due = self.shards.iter().filter(|(_, shard)| is_due(shard)).map(|(group, _)| group);
-        for group in due.chain(self.lent.keys().filter(|_| !is_tick)) {
+        for group in self.lent.keys().filter(|_| !is_tick) {
             self.waiting.entry(*group).or_default().push_back((now, input.clone()));
+        }
+    }
+
+    /// Begins the rounds and elections that are due. Returns whether any shard has taken a step.
+    pub fn flush(&mut self, now: Time, out: &mut Vec<Effect>) -> bool {
+        let mut has_stepped = self.begin_elections(now, out);
+        for work in Work::ALL {
+            let Some(inputs) = self.shared.rounds[work as usize].begin(now) else { continue };
+            let first = out.len();
+            for input in inputs {
+                let Some(hosted) = input.group().and_then(|group| self.shards.get_mut(&group)) else {
+                    continue;
+                };
+                hosted.step(now, input, &mut self.shared, out);
+                let progress = hosted.shard.raft_group().and_then(|group| work.progress(group.raft()));
+                self.shared.rounds[work as usize].on_joined(now, &mut hosted.shares[work as usize], progress);
+            }
+            if work == Work::Reads {
+                share_confirmations(self.lane, first, out);
+            }
+            has_stepped = true;
+        }
+        has_stepped
+    }
+
+    fn begin_elections(&mut self, now: Time, out: &mut Vec<Effect>) -> bool {
+        let mut has_begun = false;
+        while let Some((id, term)) = self.shared.elections.next(now) {
+            let Some(hosted) = self.shards.get_mut(&id) else { continue };
+            // In a later term, another member has campaigned meanwhile.
+            if let Shard::Raft(group) = &mut hosted.shard
+                && group.raft.leader().is_none()
+                && group.raft.term() == term
+            {
+                self.shared.elections.on_begun(id, now + group.raft.config().election_timeout_max);
+                group.raft.resume_election(now);
+                hosted.step(now, Input::Tick { unix: None }, &mut self.shared, out);
+                has_begun = true;
+            }
+        }
+        has_begun
+    }
+
+    fn tick_heartbeats(&mut self, now: Time, out: &mut Vec<Effect>) {
+        for topic in Topic::ALL {
+            let Some(heartbeats) = &mut self.shared.heartbeats else { return };
+            let affected: BTreeSet<GroupId> = heartbeats[topic as usize].tick(now, out).into_iter().collect();
+            affected.into_iter().for_each(|group| self.review(now, group, topic));
+        }
+    }
+
+    fn group_mut(&mut self, id: GroupId) -> Option<&mut Group> {
+        match &mut self.shards.get_mut(&id)?.shard {
+            Shard::Raft(group) => Some(group),
+            Shard::Leaderless(_) => None,
+        }
+    }
+
+    /// A partner of a group has become silent, or claims something else.
+    fn review(&mut self, now: Time, id: GroupId, topic: Topic) {
+        let hosted = self.shards.get_mut(&id).expect("a removed group has no claims");
+        if let (Shard::Raft(group), Some(heartbeats)) = (&mut hosted.shard, &self.shared.heartbeats) {
+            group.review(now, topic, heartbeats);
+        }
+        hosted.on_changed(&mut self.shared);
+    }
+
+    fn on_lane_message(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        lane: Lane,
+        message: LaneMessage,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(heartbeats) = &mut self.shared.heartbeats else { return };
+        let of_group = |ReadRound { group, term, .. }, body| Input::Peer {
+            from,
+            group,
+            message: PeerMessage::Raft(Message { term, body }),
+            sent_at: now,
+        };
+        match message {
+            LaneMessage::Keepalive => heartbeats[Topic::Replication as usize].on_keepalive(now, from, lane),
+            LaneMessage::Heartbeat(heartbeat) => {
+                let topic = heartbeat.topic;
+                for (id, before) in heartbeats[topic as usize].on_heartbeat(now, from, lane, heartbeat, out) {
+                    self.group_mut(id).into_iter().for_each(|group| group.hear(now, topic, from, before));
+                    self.review(now, id, topic);
+                }
+            }
+            LaneMessage::Confirm(mut rounds) => {
+                rounds.retain(|read| {
+                    let is_confirmed =
+                        self.group_mut(read.group).is_some_and(|group| group.confirm(now, from, *read));
+                    if !is_confirmed {
+                        self.step(
+                            now,
+                            of_group(*read, Body::Heartbeat { commit: read.commit, round: read.round }),
+                            out,
+                        );
+                    }
+                    is_confirmed
+                });
+                if !rounds.is_empty() {
+                    heartbeats::send(self.lane, from, LaneMessage::Confirmed(rounds), out);
+                }
+            }
+            LaneMessage::Confirmed(rounds) => {
+                for read in rounds {
+                    self.step(now, of_group(read, Body::HeartbeatReply { round: read.round }), out);
+                }
+            }
         }
     }
 
@@ -192,7 +467,8 @@ impl Node {
 
     /// Ends a loan, and appends its effects to `out`. The inputs that are left stay the next ones.
     pub fn take_back(&mut self, loan: Loan, out: &mut Vec<Effect>) {
-        let Loan { hosted, mut inputs, effects } = loan;
+        let Loan { mut hosted, mut inputs, effects } = loan;
+        hosted.on_changed(&mut self.shared);
         let group = hosted.shard.id();
         assert!(self.lent.remove(&group).is_some(), "shard {group} was lent");
         inputs.extend(self.waiting.remove(&group).into_iter().flatten());
@@ -206,11 +482,21 @@ impl Node {
     /// When the node needs the next [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        self.shards.values().filter_map(|hosted| hosted.deadline).min()
+        let heartbeats = self.shared.heartbeats.iter().flatten().map(Heartbeats::next_deadline);
+        heartbeats
+            .chain(self.shared.rounds.iter().map(Rounds::next_deadline))
+            .fold(self.shared.earliest, earlier)
+    }
+
+    /// Whether a shard was added or removed, or has taken a step, since [`Node::changed_shards`].
+    #[must_use]
+    pub fn has_changed(&self) -> bool {
+        self.shared.has_changed
     }
 
     /// The shards that have taken a step since the last call. The status of the others has not changed.
     pub fn changed_shards(&mut self) -> impl Iterator<Item = &Shard> + '_ {
+        self.shared.has_changed = false;
         let changed = |hosted: &mut Hosted| std::mem::take(&mut hosted.has_changed);
         self.shards.values_mut().filter_map(move |hosted| changed(hosted).then_some(&hosted.shard))
     }
@@ -233,9 +519,18 @@ impl Node {
 
     /// The messages that keep the leaders of all groups in place while this node is [stalled](crate::StallDetector).
     pub fn keepalives(&self) -> impl Iterator<Item = (NodeId, GroupId, PeerMessage)> + '_ {
-        self.groups().flat_map(|group| {
+        let awake = self.groups().filter(|group| !group.is_quiescent(Topic::Replication));
+        let of_groups = awake.flat_map(|group| {
             group.raft.keepalives().map(|(to, message)| (to, group.id(), PeerMessage::Raft(message)))
-        })
+        });
+        let peers = self
+            .shared
+            .heartbeats
+            .iter()
+            .flat_map(|heartbeats| heartbeats[Topic::Replication as usize].peers());
+        of_groups.chain(peers.map(|to| {
+            (to, DEFAULT_GROUP, PeerMessage::Lane { lane: self.lane, message: LaneMessage::Keepalive })
+        }))
     }
 
     /// The Raft groups on this node, for observers.
@@ -270,4 +565,25 @@ fn add_needs(group: &Group, needs: &mut GroupNeeds) {
         // Without members or a leader, the next leader may be a node that has joined since.
         _ => needs.members = None,
     }
+}
+
+/// Replaces the heartbeats among the effects from `first` on by one message for each peer.
+fn share_confirmations(lane: Lane, first: usize, out: &mut Vec<Effect>) {
+    let mut by_peer: BTreeMap<NodeId, Vec<ReadRound>> = BTreeMap::new();
+    let take = |effect: &mut Effect| {
+        let Effect::Send {
+            to,
+            group,
+            message: PeerMessage::Raft(Message { term, body: Body::Heartbeat { commit, round: round @ 1.. } }),
+        } = *effect
+        else {
+            return false;
+        };
+        by_peer.entry(to).or_default().push(ReadRound { group, term, commit, round });
+        true
+    };
+    out.extract_if(first.., take).for_each(drop);
+    by_peer
+        .into_iter()
+        .for_each(|(to, rounds)| heartbeats::send(lane, to, LaneMessage::Confirm(rounds), out));
 }

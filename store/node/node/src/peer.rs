@@ -1,6 +1,7 @@
 //! The messages between nodes, and their encoding. Each one follows the id of its group.
 
 use crate::envelope::Envelope;
+use crate::lane::{Lane, LaneMessage};
 use crate::link_report::Report;
 use crate::priority::Priority;
 use crate::redis_messages::RedisMessage;
@@ -56,6 +57,8 @@ pub enum PeerMessage {
     Introduction { client_urls: String },
     /// Another message, which takes a detour or is repeated. No shard handles it.
     Envelope(Envelope),
+    /// From this lane of the sender, about several groups.
+    Lane { lane: Lane, message: LaneMessage },
 }
 
 impl PeerMessage {
@@ -71,6 +74,7 @@ impl PeerMessage {
             },
             PeerMessage::Checkpoint { .. }
             | PeerMessage::Probe(_)
+            | PeerMessage::Lane { .. }
             | PeerMessage::LowDisk { .. }
             | PeerMessage::Links(_)
             | PeerMessage::Introduction { .. }
@@ -167,6 +171,7 @@ impl PeerMessage {
             | PeerMessage::WallClock { .. }
             | PeerMessage::Links(_)
             | PeerMessage::Introduction { .. }
+            | PeerMessage::Lane { .. }
             | PeerMessage::Envelope(_)
             | PeerMessage::Monitoring { .. } => false,
         }
@@ -208,6 +213,7 @@ layout! {
         10 = Links(report),
         11 = Envelope(envelope),
         12 = Introduction { client_urls },
+        13 = Lane { lane, message },
     }
 }
 

@@ -15,9 +15,16 @@ pub(crate) struct Proximity {
 }
 
 impl Proximity {
-    pub fn set_regions(&mut self, list: &ClusterMetadata, me: NodeId) {
+    /// Records the regions of the `replicas`.
+    pub fn set_regions(
+        &mut self,
+        list: &ClusterMetadata,
+        me: NodeId,
+        replicas: impl Iterator<Item = NodeId>,
+    ) {
         let region = list.present.get(&me).map(|member| &member.region);
-        let others = list.present.values().filter(|member| Some(&member.region) != region);
+        let others =
+            replicas.filter_map(|id| list.present.get(&id)).filter(|member| Some(&member.region) != region);
         self.in_other_regions = others.map(|member| member.id).collect();
     }
 

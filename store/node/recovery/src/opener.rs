@@ -275,7 +275,7 @@ impl Opener {
             "opened"
         );
         self.plan.raft.validate()?;
-        let config = self.plan.raft.clone().one_of(keyspace.shard_count().into());
+        let config = Group::raft_config(self.plan.raft.clone(), keyspace);
         restored.compacted_terms = self.compacted_terms.remove(&id).unwrap_or_default();
         let mut raft = Raft::new(config, restored, now(), seed);
         if let Machine::Keys(machine) = &machine {

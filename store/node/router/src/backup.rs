@@ -25,6 +25,7 @@ pub(crate) struct Backup {
     barriers: Vec<LogIndex>,
     /// The shards that are left out.
     skipped: BTreeSet<usize>,
+    is_everywhere: bool,
     /// How many shards are still to be read. The last of them is the current one.
     left: usize,
     /// Identifies this attempt to read the current shard.
@@ -52,10 +53,11 @@ enum BackupRound {
 type End = Poll<Result<BackupStep, BackupFailure>>;
 
 impl Backup {
-    pub fn new(skipped: BTreeSet<usize>) -> Backup {
+    pub fn new(skipped: BTreeSet<usize>, is_everywhere: bool) -> Backup {
         Backup {
             barriers: Vec::new(),
             skipped,
+            is_everywhere,
             left: 0,
             reader: 0,
             chunk: 0,
@@ -112,7 +114,7 @@ impl Backup {
                 return Poll::Ready(Err(RequestFailure::NotApplied.into()));
             };
         }
-        if !context.shards().is_sharded && self.skipped.is_empty() {
+        if self.is_everywhere && !context.shards().is_sharded && self.skipped.is_empty() {
             return Poll::Ready(Ok(BackupStep::Local { upto: context.session.seen }));
         }
         let backup = context.random();

@@ -125,6 +125,8 @@ pub enum Input {
     Backup {
         /// The shards to leave out, because they are unavailable.
         skipped: std::collections::BTreeSet<usize>,
+        /// Whether every node has a copy of the keyspace.
+        is_everywhere: bool,
     },
     /// A shard has responded, with its data at the log index `seen`.
     Response { call: CallId, body: ShardResponse, seen: LogIndex },

@@ -99,13 +99,16 @@ impl ClusterMetadata {
             for (at, cost) in costs.iter().filter(|(at, _)| placed[*at].1.contains(&from)) {
                 let (group, nodes) = &placed[*at];
                 let is_new = !self.has_role(*group, from, role);
-                let is_covered = |node: &NodeId| {
-                    nodes.iter().any(|other| *other != from && holders[other].region == holders[node].region)
+                let neighbors = |node: &NodeId| {
+                    nodes
+                        .iter()
+                        .filter(|other| **other != from && holders[other].region == holders[node].region)
+                        .count()
                 };
                 for to in alive.iter().filter(|to| (is_new || movable == Movable::All) && !nodes.contains(to))
                 {
                     let gain = holders[&from].gain(&holders[to], *cost, role);
-                    if gain > 0 && can_hold(*group, *to) && (is_covered(&from) || !is_covered(to)) {
+                    if gain > 0 && can_hold(*group, *to) && neighbors(to) <= neighbors(&from) {
                         best = best.max(Some((is_new, gain, *at, *to, *cost)));
                     }
                 }

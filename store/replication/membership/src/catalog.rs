@@ -39,7 +39,10 @@ pub struct CatalogEntry {
     /// The one of them whose split is not complete: it may not exist yet, or lack a quorum.
     pub splitting: Option<u8>,
     pub has_leader: bool,
-    /// The number of replicas of each shard. `None`: all members.
+    /// Whether a large cluster keeps it on [a few members](crate::VOTERS_MAX), even without `replication_factor`.
+    pub is_placeable: bool,
+    pub leader_region: Option<String>,
+    /// The declared number of replicas of each shard.
     pub replication_factor: Option<u8>,
     /// The last change of this keyspace that is complete only when all members have confirmed it; 0 if there is none.
     pub awaited_version: u64,

@@ -73,13 +73,13 @@ impl ClusterMetadata {
         first_candidate: NodeId,
         silent: &[NodeId],
     ) {
-        let voters = self.configuration(GroupId(0)).unwrap_or_default().voters().to_vec();
+        let voters: Vec<NodeId> = self.voting_candidates().iter().map(|candidate| candidate.node).collect();
         let responding: Vec<NodeId> = voters.iter().copied().filter(|id| !silent.contains(id)).collect();
         // The default keyspace, which has the first ids, starts with the members themselves.
         for id in ids.filter(|id| id.0 >= GroupId::PER_KEYSPACE) {
             let entry = &self.catalog.keyspaces[&id];
             let groups: Vec<GroupId> = entry.groups(id).collect();
-            let factor = entry.replication_factor;
+            let factor = self.replication_factor(id);
             let is_purged = entry.state == KeyspaceState::Purged;
             let has_leader = entry.has_leader;
             if let Some((parent, child)) = entry.pending_split(id) {
@@ -95,7 +95,8 @@ impl ClusterMetadata {
                 let nodes = if is_new && responding.len() >= factor.into() { &responding } else { &voters };
                 self.start_placed_groups(&groups, nodes, factor);
             } else {
-                let initial = InitialVoters { first_candidate, voters: voters.clone(), placement: None };
+                let voters = self.configuration(GroupId(0)).unwrap_or_default().voters().to_vec();
+                let initial = InitialVoters { first_candidate, voters, placement: None };
                 for group in groups {
                     self.groups.entry(group).or_insert_with(|| initial.clone());
                 }
@@ -141,6 +142,8 @@ pub(crate) mod tests {
             splits: Default::default(),
             splitting: None,
             has_leader,
+            is_placeable: false,
+            leader_region: None,
             replication_factor,
             awaited_version: 0,
             gate: crate::Gate::default(),

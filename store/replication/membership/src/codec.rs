@@ -37,7 +37,10 @@ layout! {
     struct ClusterVersion(number)
     struct Usage { len_bytes, busy_permille, hot_bucket }
     struct CatalogChange { version, first_candidate, keyspaces, job, members, silent }
-    struct CatalogEntry { declaration, state, shards, splits, splitting, has_leader, replication_factor, awaited_version, gate }
+    struct CatalogEntry {
+        declaration, state, shards, splits, splitting, has_leader, is_placeable, leader_region,
+        replication_factor, awaited_version, gate
+    }
     enum KeyspaceState: "keyspace state" {
         1 = Creating,
         2 = Serving,
@@ -120,6 +123,8 @@ mod tests {
             state: KeyspaceState::Dropped { until_s: 9 },
             shards: 4,
             has_leader: true,
+            is_placeable: false,
+            leader_region: None,
             replication_factor: Some(3),
             awaited_version: 2,
         };
@@ -131,7 +136,7 @@ mod tests {
             job: None,
             members: None,
         };
-        let change = [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 1, 1, 3, 2];
+        let change = [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 1, 0, 0, 1, 3, 2];
         // An open gate, neither a job nor a change of members, and one silent member.
         let change = [&change[..], &[1, 0, 0, 0, 0, 0, 0, 1, 2]].concat();
         check(&MemberCommand::from(keyspaces.clone()), &[&[67], &change]);

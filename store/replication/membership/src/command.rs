@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of learners that have never started. etcd has this limit for all learners.
 pub const LEARNERS_MAX: usize = 1;
 /// Maximum number of members in a cluster.
-pub const MEMBERS_MAX: usize = 64;
+pub const MEMBERS_MAX: usize = 256;
 /// Maximum length of a member's name and URLs together.
 pub const MEMBER_LEN_MAX_BYTES: usize = 16 << 10;
 

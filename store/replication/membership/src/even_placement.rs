@@ -11,6 +11,7 @@
 //! [`ClusterVersion`](crate::ClusterVersion). Without a change of the members, nothing moves.
 
 use quorate_types::{CollectMap, GroupId, NodeId, SharedSort};
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member that can hold replicas.
@@ -34,6 +35,9 @@ pub(crate) struct Shard {
     pub(crate) is_measured: bool,
     /// Whether a split is creating it. It moves before others: its clients lose their `WATCH`es anyway.
     pub(crate) is_new: bool,
+    /// `Some` if its voters stand for all members. These regions then get a voter first, and larger regions get the odd
+    /// ones.
+    pub(crate) leader_regions: Option<BTreeSet<String>>,
 }
 
 /// The shards of a keyspace have consecutive ids, which differ only in the last byte.
@@ -58,6 +62,8 @@ struct Shares<'a> {
     candidates: BTreeMap<NodeId, &'a Candidate>,
     /// The number of shards that each member holds.
     loads: BTreeMap<NodeId, u64>,
+    /// The number of members in each region.
+    region_sizes: BTreeMap<&'a str, usize>,
     can_hold: &'a dyn Fn(GroupId, NodeId) -> bool,
     /// Different for each keyspace, so that the extra shards do not always go to the same members.
     keyspace: u32,
@@ -73,7 +79,11 @@ pub(crate) fn place_evenly(
         candidates.iter().map(|candidate| (candidate.node, candidate)).collect_map();
     let loads = candidates.keys().map(|node| (*node, 0)).collect_map();
     let keyspace = shards.first().map_or(0, |shard| keyspace(shard.group));
-    let mut members = Shares { candidates, loads, can_hold, keyspace };
+    let mut region_sizes = BTreeMap::new();
+    for candidate in candidates.values().copied() {
+        *region_sizes.entry(&*candidate.region).or_default() += 1;
+    }
+    let mut members = Shares { candidates, loads, region_sizes, can_hold, keyspace };
     for shard in shards.iter_mut() {
         shard
             .nodes
@@ -108,8 +118,26 @@ impl Shares<'_> {
         &self.candidates[&node].region
     }
 
-    fn regions(&self, nodes: &BTreeSet<NodeId>) -> usize {
-        nodes.iter().map(|node| self.region(*node)).collect::<BTreeSet<_>>().len()
+    /// Less if the shard has more need for a replica in the region of `node`. The one on `leaving` does not count.
+    fn crowding(
+        &self,
+        node: NodeId,
+        leaving: Option<NodeId>,
+        shard: &Shard,
+    ) -> (usize, bool, Reverse<usize>) {
+        let region = self.region(node);
+        let replicas = shard
+            .nodes
+            .iter()
+            .filter(|other| Some(**other) != leaving && self.region(**other) == region)
+            .count();
+        let Some(leader_regions) = &shard.leader_regions else { return (replicas, false, Reverse(0)) };
+        (replicas, replicas > 0 || !leader_regions.contains(region), Reverse(self.region_sizes[region]))
+    }
+
+    /// `Less` if this move spreads the shard better over the regions.
+    fn compare_spread(&self, from: NodeId, to: NodeId, shard: &Shard) -> Ordering {
+        self.crowding(to, Some(from), shard).cmp(&self.crowding(from, Some(from), shard))
     }
 
     fn add(&mut self, shard: &mut Shard, node: NodeId) {
@@ -122,24 +150,20 @@ impl Shares<'_> {
         *self.loads.entry(node).or_default() -= 1;
     }
 
-    /// The member that should take the next replica of the shard: in a new region if possible.
+    /// The member that should take the next replica of the shard: in the region with the fewest.
     fn next(&self, shard: &Shard) -> Option<NodeId> {
-        let regions: BTreeSet<&str> = shard.nodes.iter().map(|node| self.region(*node)).collect();
         let can_take = |node: &NodeId| !shard.nodes.contains(node) && (self.can_hold)(shard.group, *node);
         let nodes = self.emptiest_first().into_iter().filter(can_take);
-        nodes.min_by_key(|node| regions.contains(self.region(*node)))
+        nodes.min_by_key(|node| self.crowding(*node, None, shard))
     }
 
-    /// The member that should give up its replica: the fullest one whose region has another replica.
+    /// The member that should give up its replica: the fullest one in the region with the most.
     fn last(&self, shard: &Shard) -> Option<NodeId> {
-        let is_alone = |node: &NodeId| {
-            !shard.nodes.iter().any(|other| other != node && self.region(*other) == self.region(*node))
-        };
         let nodes = self.emptiest_first().into_iter().rev().filter(|node| shard.nodes.contains(node));
-        nodes.min_by_key(is_alone)
+        nodes.min_by_key(|node| Reverse(self.crowding(*node, Some(*node), shard)))
     }
 
-    /// Gives the shard as many replicas as it should have, in as many regions as possible.
+    /// Gives the shard as many replicas as it should have, spread evenly over the regions.
     fn complete(&mut self, shard: &mut Shard) {
         while shard.nodes.len() < shard.replication_factor
             && let Some(node) = self.next(shard)
@@ -152,10 +176,7 @@ impl Shares<'_> {
             self.remove(shard, node);
         }
         while let (Some(to), Some(from)) = (self.next(shard), self.last(shard)) {
-            let mut moved = shard.nodes.clone();
-            moved.remove(&from);
-            moved.insert(to);
-            if self.regions(&moved) <= self.regions(&shard.nodes) {
+            if self.compare_spread(from, to, shard).is_ge() {
                 return;
             }
             self.remove(shard, from);
@@ -178,12 +199,10 @@ impl Shares<'_> {
         for (only_new, (from, to)) in with_pairs(true).filter(|_| has_new).chain(with_pairs(false)) {
             let can_move = |shard: &&mut Shard| {
                 let is_there = shard.nodes.contains(&from) && !shard.nodes.contains(&to);
-                is_there && (shard.is_new || !only_new) && (self.can_hold)(shard.group, to) && {
-                    let mut moved = shard.nodes.clone();
-                    moved.remove(&from);
-                    moved.insert(to);
-                    self.regions(&moved) >= self.regions(&shard.nodes)
-                }
+                is_there
+                    && (shard.is_new || !only_new)
+                    && (self.can_hold)(shard.group, to)
+                    && self.compare_spread(from, to, shard).is_le()
             };
             if let Some(shard) = shards.iter_mut().find(can_move) {
                 self.remove(shard, from);
@@ -218,6 +237,7 @@ mod tests {
                 nodes: BTreeSet::new(),
                 is_measured: false,
                 is_new: false,
+                leader_regions: None,
             })
             .collect()
     }

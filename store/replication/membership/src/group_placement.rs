@@ -63,6 +63,14 @@ impl ClusterMetadata {
         self.groups.entry(child).or_insert(initial);
     }
 
+    pub(crate) fn voting_candidates(&self) -> Vec<Candidate> {
+        self.present
+            .values()
+            .filter(|member| !member.is_learner && member.has_started())
+            .map(Member::candidate)
+            .collect()
+    }
+
     /// Places all groups again after a change of the members.
     pub(crate) fn place_groups(&mut self) {
         self.move_groups(Movable::New);
@@ -77,9 +85,7 @@ impl ClusterMetadata {
         if placed.is_empty() {
             return;
         }
-        let can_vote = |member: &&Member| !member.is_learner && member.has_started();
-        let candidates: Vec<Candidate> =
-            self.present.values().filter(can_vote).map(Member::candidate).collect();
+        let candidates = self.voting_candidates();
         for (group, placement) in self.place_with_leaders(&candidates, placed, movable) {
             self.groups.get_mut(&group).expect("it was there").placement = Some(placement);
         }

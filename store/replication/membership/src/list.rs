@@ -11,6 +11,9 @@ use quorate_leaderless::Placement;
 use quorate_types::{CollectMap, GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The maximum number of voters of a group that does not declare it. It tolerates two failures.
+pub const VOTERS_MAX: u8 = 5;
+
 /// The list as of some log entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClusterMetadata {
@@ -22,6 +25,8 @@ pub struct ClusterMetadata {
     pub dead: BTreeSet<NodeId>,
     /// The removed members whose messages no node accepts, even if a group needs their votes. It only grows.
     pub lost: BTreeSet<NodeId>,
+    /// The [voters of the default keyspace](ClusterMetadata::default_voters). Empty while all members can vote.
+    pub chosen_voters: BTreeSet<NodeId>,
     /// Drawn at random when the initial members were recorded. It distinguishes this cluster from others that were
     /// started with the same names.
     pub bootstrap_id: u64,
@@ -90,6 +95,7 @@ impl ClusterMetadata {
         (&before.present, &before.removed, before.version) != (&self.present, &self.removed, self.version)
             || (&before.groups, &before.replicas) != (&self.groups, &self.replicas)
             || before.lost != self.lost
+            || before.chosen_voters != self.chosen_voters
             || before.backup.cut_off != self.backup.cut_off
             || self
                 .catalog
@@ -177,6 +183,7 @@ impl ClusterMetadata {
             replication_factor: replication_factor.map_or(usize::MAX, usize::from),
             nodes,
             is_measured: self.is_measured(group),
+            leader_regions: self.leader_regions(group).filter(|_| replication_factor == Some(VOTERS_MAX)),
             is_new: (self.catalog.keyspaces.get(&group.keyspace()))
                 .is_some_and(|entry| entry.splitting.map(usize::from) == Some(group.number())),
         };
@@ -211,7 +218,7 @@ impl ClusterMetadata {
         name.unwrap_or_else(|| format!("{:x}", id.0))
     }
 
-    /// The ids of the members that have a vote or should get one.
+    /// The ids of the members that can get votes, because they are not declared as learners.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.present.values().filter(|member| !member.is_learner).map(|member| member.id)
     }

@@ -93,16 +93,21 @@ impl PreferredLeader {
         }
     }
 
+    /// The members that should lead instead of `me`, the best one first.
+    #[must_use]
+    pub fn better_than(&self, me: NodeId) -> &[NodeId] {
+        match self.members.iter().position(|member| *member == me) {
+            None => &self.members[..],
+            Some(place) if place > 0 && self.shard.is_some() => &self.members[..1],
+            Some(_) => &[],
+        }
+    }
+
     /// The member to which this leader should hand over now. A leader calls this regularly. `can_lead`: the member has
     /// a vote, is known to have the log, and responds.
     pub fn successor(&mut self, now: Time, me: NodeId, can_lead: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         self.stays_until.filter(|until| *until <= now)?;
-        let better = match self.members.iter().position(|member| *member == me) {
-            None => &self.members[..],
-            Some(place) if place > 0 && self.shard.is_some() => &self.members[..1],
-            Some(_) => &[],
-        };
-        let next = better.iter().copied().find(|member| can_lead(*member))?;
+        let next = self.better_than(me).iter().copied().find(|member| can_lead(*member))?;
         if !self.turns.begin(now) {
             return None;
         }

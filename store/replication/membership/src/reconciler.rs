@@ -27,7 +27,9 @@ impl ClusterMetadata {
     pub fn configuration(&self, group: GroupId) -> Option<Configuration> {
         let placement = self.placement(group);
         let keeps = |member: &&Member| placement.is_none_or(|placement| placement.contains(member.id));
-        let may_vote = |member: &&Member| !member.is_learner && member.has_started();
+        let is_chosen =
+            |id| placement.is_some() || self.chosen_voters.is_empty() || self.chosen_voters.contains(&id);
+        let may_vote = |member: &&Member| !member.is_learner && member.has_started() && is_chosen(member.id);
         let (voters, learners): (Vec<_>, Vec<_>) = self.present.values().filter(keeps).partition(may_vote);
         let ids = |members: Vec<&Member>| members.into_iter().map(|member| member.id).collect();
         (!voters.is_empty()).then(|| Configuration::new(ids(voters), Vec::new(), ids(learners)))

@@ -9,7 +9,7 @@
 //! "member/u" | group u32 BE  usage, see `codec`
 //! "member/k" | id u32 BE     entry of the catalog, see `codec`
 //! "member/j" | id u64 BE     job, see `job`
-//! "member/d"                 count, dead member* | count, lost member*; absent if there is none
+//! "member/d"                 count, dead member* | count, lost member* | count, chosen voter*; absent if all are 0
 //! "member/b"                 see `backup_writers`; absent before the first backup
 //! "member/c"                 version of the catalog | last id | count, (member | confirmed version)*
 //! ```
@@ -57,7 +57,8 @@ impl ClusterMetadata {
             put_attributes(&mut row, member);
             (key(&member.id.0.to_be_bytes()), row.into())
         });
-        let marks = |list: &ClusterMetadata| (list.dead.clone(), list.lost.clone());
+        let marks =
+            |list: &ClusterMetadata| (list.dead.clone(), list.lost.clone(), list.chosen_voters.clone());
         let is_unlike = marks(self) != marks(other) && marks(self) != marks(&ClusterMetadata::default());
         let members = members.chain(is_unlike.then(|| (key(DEAD), marks(self).encoded().into())));
         let groups = unlike(&self.groups, &other.groups).map(|(group, initial)| {
@@ -137,7 +138,7 @@ impl ClusterMetadata {
             return reader.finish();
         }
         if suffix == DEAD {
-            (self.dead, self.lost) = reader.read()?;
+            (self.dead, self.lost, self.chosen_voters) = reader.read()?;
             return reader.finish();
         }
         if suffix == CATALOG {

@@ -85,7 +85,7 @@ impl ClusterMetadata {
             MemberCommand::Promote { id } => list.promote(*id)?,
             MemberCommand::Publish { member } => list.publish(member)?,
         }
-        list.settle();
+        list.settle(self);
         Ok(list)
     }
 
@@ -99,9 +99,11 @@ impl ClusterMetadata {
     }
 
     /// Derives the version and the placement from the members and keyspaces.
-    fn settle(&mut self) {
+    fn settle(&mut self, before: &ClusterMetadata) {
         self.raise_version();
         self.clean_catalog();
+        let voters = before.default_voters().filter(|id| before.present[id].has_started());
+        self.choose_voters(&voters.collect());
         self.place_replicas();
         self.place_groups();
     }
@@ -126,6 +128,7 @@ impl ClusterMetadata {
         let mut list = ClusterMetadata { catalog: self.catalog.clone(), hash_secret, ..members };
         list.catalog.change(keyspaces)?;
         list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
+        list.choose_voters(&BTreeSet::new());
         let ids: Vec<_> = list.catalog.keyspaces.keys().copied().collect();
         list.start_keyspaces(ids.into_iter(), keyspaces.first_candidate, &[]);
         Ok(list)

@@ -78,6 +78,7 @@ impl Show {
         );
         let databases: Vec<String> = one.databases.iter().map(u16::to_string).collect();
         rows.extend([row("databases", databases.join(", ")), row("members behind", one.behind.join(", "))]);
+        rows.push(row("voters", one.voters.join(", ")));
         if one.declaration.is_sharded() {
             let numbers: Vec<String> = one.shards.iter().map(usize::to_string).collect();
             rows.push(row("shard numbers", numbers.join(", ")));

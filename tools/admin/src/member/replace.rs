@@ -13,7 +13,7 @@ use quorate_management::{JobInfo, ReplaceRequest};
 use serde_json::json;
 use std::time::Duration;
 
-/// Replace a member: add the new one, wait until it has its vote, remove the old one
+/// Replace a member: add the new one, wait until it has caught up, remove the old one
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
   quorate member replace n3 http://10.0.0.4:2380

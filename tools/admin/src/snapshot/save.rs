@@ -271,7 +271,13 @@ impl Args {
         }
         // A backup from etcd has no others.
         let all = keyspaces(&self.connection).await.unwrap_or_default();
-        let names = all.into_iter().filter(|keyspace| keyspace.keys > 0).map(|keyspace| keyspace.name);
+        // This node does not know the size of a shard that only others keep.
+        let names = all
+            .into_iter()
+            .filter(|keyspace| {
+                keyspace.keys > 0 || keyspace.shards.iter().any(|shard| shard.replica.is_none())
+            })
+            .map(|keyspace| keyspace.name);
         names.filter(|name| name != DEFAULT_KEYSPACE).collect()
     }
 

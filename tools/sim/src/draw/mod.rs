@@ -30,6 +30,7 @@
 //! | `protocol` | runs of a single consensus protocol |
 //! | `choice` | random choices from tables |
 
+mod bursts;
 mod catalog;
 mod choice;
 mod classes;
@@ -181,6 +182,7 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
             let mut scenario = draw_product(seed, options);
             scenario.settings.detours = links::has_detours(seed, options);
             scenario.settings.inline_steps = inline_steps(seed);
+            bursts::add(seed, &mut scenario);
             if options.faults.contains(&FaultClass::Wipe) {
                 lost_disk::add(seed, &mut scenario);
             }

@@ -150,6 +150,7 @@ impl Scenario {
     pub fn changes_placement(&self) -> bool {
         self.gets_replicas(Keyspace::Redis)
             || self.settings.size_factor > 0
+            || self.nodes > quorate_membership::VOTERS_MAX.into()
             || self.changes_of(Keyspace::Redis).any(|change| matches!(change, ChangeKind::Split { .. }))
     }
 

@@ -35,11 +35,12 @@ impl Settings {
             max_log_tail_bytes: size(bounds.log_tail_bytes),
             max_log_tail_entries: size(bounds.log_tail_entries),
             log_tail_groups: 1,
-            aligns_heartbeats: false,
+
             reads_log_from_disk: bounds.log_retention_kib > 0,
             snapshot_retry: Duration::from_millis(bounds.snapshot_retry_ms),
             lease_reads: self.lease_reads_ppm,
             disk_stall_timeout: Duration::from_millis(self.disk_stall_ms),
+            ..Config::new(id)
         }
     }
 

@@ -102,6 +102,7 @@ impl<'a> LivenessCheck<'a> {
         {
             self.wait(behind_ms * MS);
         }
+        check_no_dead_leader(&core, &self.world.hosts, &mut self.world.env);
         for id in &core {
             self.check_serves(*id, &core);
             if self.world.violation().is_some() {
@@ -285,9 +286,14 @@ fn settling_ns(settings: &Settings) -> u64 {
     SETTLING_MS * MS + 1000 * (there_and_back_us + disk_us + machine_us)
 }
 
-/// Whether the core contains a quorum of each group that only some nodes keep.
+/// Whether the core contains a quorum of each group in which only some nodes vote.
 fn groups_have_quorums(core: &[NodeId], env: &Environment) -> bool {
     let members = env.checks.members();
+    if !members.chosen_voters.is_empty()
+        && 2 * members.default_voters().filter(|id| core.contains(id)).count() <= members.chosen_voters.len()
+    {
+        return false;
+    }
     let mut placements = env.checks.groups().filter_map(|group| members.placement(group));
     let here = |placement: &GroupPlacement| placement.nodes.iter().filter(|id| core.contains(id)).count();
     placements.all(|placement| 2 * here(placement) > placement.nodes.len())
@@ -334,9 +340,24 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
         |id: NodeId| !is_stuck || group.is_none_or(|group| group.raft().configuration().is_voter(id));
     let is_there = |id: &NodeId| {
         members.get(id).is_some_and(|member| member.region == region)
-            && placement.is_none_or(|placement| placement.nodes.contains(id))
+            && env
+                .checks
+                .members()
+                .configuration(env.keyspaces.main())
+                .is_some_and(|members| members.is_voter(*id))
     };
-    if !is_there(&leader) && core.iter().any(|id| is_there(id) && may_lead(*id)) {
+    // Without declared replicas, the region must also get a voter.
+    let could_vote =
+        |id: &NodeId| members.get(id).is_some_and(|member| member.region == region && !member.is_learner);
+    let is_everywhere = env
+        .checks
+        .members()
+        .catalog
+        .keyspaces
+        .get(&env.keyspaces.main())
+        .is_some_and(|entry| entry.replication_factor.is_none());
+    let lacks_voter = is_everywhere && core.iter().any(could_vote) && !members.keys().any(is_there);
+    if lacks_voter || !is_there(&leader) && core.iter().any(|id| is_there(id) && may_lead(*id)) {
         let description =
             format!("after healing, node {leader} leads, but the leader should be in region {region}");
         env.report_violation(Invariant::Liveness, description);
@@ -374,5 +395,20 @@ fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
             "At the end, the replicas of node {id} use a time that is {ahead_ms} ms ahead, although most clocks are right."
         );
         env.report_violation(Invariant::CommonTime, description);
+    }
+}
+
+/// Checks that groups have noticed the loss of their leaders before a request wakes them.
+fn check_no_dead_leader(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
+    let groups = core.iter().filter_map(|id| hosts.running(*id)).flat_map(|running| running.node.groups());
+    for group in groups {
+        if let Some(leader) = group.raft().leader().filter(|leader| !env.scenario.core.contains(&leader.0)) {
+            let description = format!(
+                "after healing, node {} still follows node {leader} in group {}, although it cannot hear it",
+                group.raft().id(),
+                group.id()
+            );
+            return env.report_violation(Invariant::Liveness, description);
+        }
     }
 }

@@ -157,9 +157,11 @@ impl<'a> RedisFrontEnd<'a> {
         );
         let (is_write, input, backup) = match work {
             RedisWork::Execute(body) => (!body.is_read(), router::Input::Execute(body), None),
-            RedisWork::ReadBackup(reads) => {
-                (false, router::Input::Backup { skipped: [].into() }, Some(BackupReader::new(reads)))
-            }
+            RedisWork::ReadBackup(reads) => (
+                false,
+                router::Input::Backup { skipped: [].into(), is_everywhere: true },
+                Some(BackupReader::new(reads)),
+            ),
         };
         self.requests.add(request, node, id, is_write);
         let routed = Routed {

@@ -1,6 +1,7 @@
 //! Replaces a member. The start of the job has added the new one. The removal of the old one is the commit point.
 //!
 //! **Invariant:** the cluster never tolerates fewer failures than before, because the new member has its vote first.
+//! Only if the cluster has all the voters that it wants, the new member gets the vote of the old one afterwards.
 
 use super::stop::Stop;
 use super::worker::{Context, Worker};
@@ -32,7 +33,8 @@ impl Worker for Replace {
         };
         let metadata = &context.cluster.metadata;
         let Some(member) = metadata.present.get(&new) else {
-            return Err(Stop::Fail("the new member was removed, and the old one stays".to_owned()));
+            let fate = if metadata.present.contains_key(&old) { "stays" } else { "too" };
+            return Err(Stop::Fail(format!("the new member was removed, and the old one {fate}")));
         };
         if !member.has_started() {
             context.note(format!("waits until the new member is started at {}", member.peer_address()));
@@ -47,7 +49,11 @@ impl Worker for Replace {
         self.survey_at = context.now + INTERVAL;
         let step = next_step(context, &survey, old, new);
         context.attempt.progress.needs_operator = matches!(step, Err(Wait::Operator(_)));
+        let of_new = survey.get(&new).and_then(|report| report.groups.get(&DEFAULT_GROUP));
+        let has_vote = of_new.is_some_and(|group| group.members.is_voter(new));
         match step {
+            // The removal can free a vote for the new member, so the next survey checks again.
+            Ok(step @ Some(_)) if !has_vote => context.enter_with(Phase::Finishing, None, step)?,
             Ok(step) => context.enter_with(Phase::Done, None, step)?,
             Err(Wait::Cluster(note) | Wait::Operator(note)) => context.note(note),
         }
@@ -74,7 +80,7 @@ fn next_step(
         )));
     } else if of_new.is_none() {
         return Err(Wait::Cluster(format!("waits until {} responds", cluster.name_of(new))));
-    } else if !of_new.is_some_and(|group| group.members.is_voter(new)) {
+    } else if !of_new.is_some_and(|group| cluster.metadata.has_joined(new, &group.members)) {
         return Err(Wait::Cluster(format!(
             "waits until {} has caught up, and has its vote",
             cluster.name_of(new)

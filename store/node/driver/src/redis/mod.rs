@@ -252,7 +252,9 @@ impl Keyspace {
     #[must_use]
     pub fn backup_without(&self, skipped: BTreeSet<usize>) -> Backup<'_> {
         let routed = Routed::new(self, Session::default(), Quorum::default(), None);
-        Backup { keyspace: self, routed, next: router::Input::Backup { skipped } }
+        let is_everywhere =
+            self.node.peer_directory.known(|known| known.list().placement(self.id()).is_none());
+        Backup { keyspace: self, routed, next: router::Input::Backup { skipped, is_everywhere } }
     }
 
     /// The rows of this node, for [`BackupStep::Local`]. Rows are written about once a second, and this waits for them.
@@ -261,7 +263,10 @@ impl Keyspace {
     /// [`RequestFailure`]. Nothing was changed.
     pub async fn local_rows(&self, upto: LogIndex) -> Result<Arc<dyn Snapshot>, RequestFailure> {
         let _ = self.view(Freshness::Session(upto), RequestOptions::default()).await?;
-        Ok(self.shard().group.stored().rows)
+        let rows = self.shard().group.stored().rows;
+        // The cluster may have grown meanwhile, and moved the keyspace to other nodes.
+        let is_deleted = self.has_leader() && matches!(quorate_node::is_deleted(&*rows), Ok(true));
+        if is_deleted { Err(RequestFailure::NotApplied) } else { Ok(rows) }
     }
 
     /// The rows of this node's replica of a shard with a leader, if it has one. It asks no other node, so they can lack

@@ -20,7 +20,7 @@
 //! ```
 
 use crate::peer_auth::{PROOF_LEN_BYTES, Proof, Side, random};
-use quorate_membership::{ClusterVersion, Member};
+use quorate_membership::{ClusterVersion, MEMBER_LEN_MAX_BYTES, MEMBERS_MAX, Member};
 use quorate_storage::Run;
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{ClusterId, DirectoryId, NodeId};
@@ -33,7 +33,7 @@ const MAGIC_LEN_BYTES: usize = 6;
 const HEAD_LEN_BYTES: usize = MAGIC_LEN_BYTES + 2;
 const FIXED_LEN_BYTES: usize = 8 + 8 + 8 + 8 + 4 + 1 + PROOF_LEN_BYTES + 2;
 /// Maximum size of a list of members.
-const MAX_MEMBERS_LEN_BYTES: usize = 2 << 20;
+const MAX_MEMBERS_LEN_BYTES: usize = 2 * MEMBERS_MAX * MEMBER_LEN_MAX_BYTES;
 /// Client URLs beyond this total size are not sent.
 const MAX_URLS_LEN_BYTES: usize = 4096;
 /// The acceptor's code that requests a proof of membership.
@@ -71,9 +71,6 @@ pub fn dialer(first_bytes: &[u8; DIALER_LEN_BYTES]) -> NodeId {
     NodeId(number(&first_bytes[HEAD_LEN_BYTES + 8..]))
 }
 
-/// Connections of replicas without a leader have lanes from this number on.
-pub const REPLICAS_LANE: u8 = 2;
-
 /// The introduction of the node that opens a connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
@@ -88,7 +85,7 @@ pub struct Hello {
     pub bootstrap_id: u64,
     /// The active cluster version, as far as the dialer knows. It may send messages that older releases cannot decode.
     pub cluster_version: ClusterVersion,
-    /// The kind of messages on this connection: 0 urgent, 1 bulk. See also [`REPLICAS_LANE`].
+    /// The [number of the connection](crate::lanes::LaneKind::connection).
     pub lane: u8,
     /// The address for peers; empty if there is none.
     pub peer_address: String,

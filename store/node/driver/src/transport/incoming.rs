@@ -1,10 +1,12 @@
 //! Accepts connections of peers and decodes their frames.
 
 use super::frame;
-use super::handshake::{HandshakeError, Hello, Host, MOVED_LANE, REPLICAS_LANE, Refused, accept_handshake};
+use super::handshake::{HandshakeError, Hello, Host, MOVED_LANE, Refused, accept_handshake};
 use super::security::{PeerSecurity, host_of};
 use super::socket::HANDSHAKE_TIMEOUT;
+use crate::inbox::Event;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
+use crate::lanes::{LaneKind, Lanes};
 use crate::meters::{PeerTraffic, Traffic};
 use crate::peer_auth::Proof;
 use crate::peer_clock::Sent;
@@ -13,7 +15,7 @@ use quorate_control::Admission;
 use quorate_membership::{Access, AccessRefusal, ClusterMetadata, Member};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::links::{Envelope, Handling};
-use quorate_node::{PeerMessage, Priority};
+use quorate_node::{Input, PeerMessage, Priority};
 use quorate_recovery::Registration;
 use quorate_recovery::{PeerRuns, RunRefusal};
 use quorate_redis_data::pubsub;
@@ -27,15 +29,15 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::Semaphore;
 use tokio_util::bytes::BytesMut;
 
 /// How often a silent connection checks whether the other node still belongs to the cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for confirming the list of members for a joining node. It needs two round trips between members.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of open connections for each member: two per executor, and some for reconnects.
-const CONNECTIONS_PER_MEMBER: usize = 1024;
+/// Maximum number of open connections for each member: two per lane, and some for reconnects.
+const CONNECTIONS_PER_MEMBER: usize = 256;
 /// A connection that is silent for this long is probed, because the other node may have lost power or abandoned it.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(15);
 /// The interval between keepalive probes.
@@ -47,11 +49,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 /// The size of the read buffer.
 const READ_LEN_BYTES: usize = 128 << 10;
 
-/// The peer may have opened its first keyspace without a leader this much earlier.
-const REPLICAS_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// The receiver of messages, and the rules for accepting connections.
-pub struct Accepted<F> {
+pub struct Accepted {
     pub cluster: ClusterId,
     pub me: NodeId,
     /// How peers prove their membership.
@@ -62,48 +61,13 @@ pub struct Accepted<F> {
     pub default_keyspace: Keyspace,
     /// Counts the received data.
     pub traffic: Arc<Traffic>,
-    /// Connections for [`read_connections`], once this node has replicas without a leader.
-    pub to_replicas: Option<watch::Receiver<Option<mpsc::Sender<PlainConnection>>>>,
-    /// Receives each message with the time when it was sent, on the clock of this node. It waits while the queue is
-    /// full, which slows down the sender.
-    pub deliver: F,
-}
-
-/// A connection without TLS, after its handshake.
-pub type PlainConnection = (std::net::TcpStream, Hello);
-
-/// Reads connections of replicas without a leader. **Problem:** if another thread reads them, each message wakes two
-/// threads. **Idea:** the thread of the replicas reads these connections itself. Must run inside a `LocalSet`.
-pub async fn read_connections<F>(mut connections: mpsc::Receiver<PlainConnection>, accepted: Accepted<F>)
-where
-    F: AsyncFn(NodeId, GroupId, PeerMessage, Time) + 'static,
-{
-    let accepted = Rc::new(accepted);
-    let permits = Rc::new(Semaphore::new(Semaphore::MAX_PERMITS));
-    let warned_at = Rc::new(Cell::new(None));
-    while let Some((stream, hello)) = connections.recv().await {
-        let accepted = accepted.clone();
-        let permits = permits.clone();
-        let warned_at = warned_at.clone();
-        tokio::task::spawn_local(async move {
-            let from = hello.from;
-            let read = async { listen(TcpStream::from_std(stream)?, &accepted, hello, &permits).await };
-            if let Err(error) = read.await
-                && may_warn(&warned_at)
-            {
-                tracing::warn!(%from, %error, "a connection from a peer ended");
-            }
-        });
-    }
+    pub lanes: Arc<Lanes>,
 }
 
 /// Accepts connections until the task is dropped. Beyond `handshakes_max` handshakes at a time, a new connection
 /// replaces the oldest one. Must run inside a `LocalSet`.
-pub async fn accept_peers<F>(listener: TcpListener, handshakes_max: usize, accepted: Accepted<F>)
-where
-    F: AsyncFn(NodeId, GroupId, PeerMessage, Time) + 'static,
-{
-    let accepted = Rc::new(accepted);
+pub async fn accept_peers(listener: TcpListener, handshakes_max: usize, accepted: Accepted) {
+    let accepted = Arc::new(accepted);
     let handshakes = Rc::new(Incomplete::new(handshakes_max));
     let permits = Rc::new(Semaphore::new(Semaphore::MAX_PERMITS));
     let warned_at = Rc::new(Cell::new(None));
@@ -277,15 +241,12 @@ enum ServeError {
     Io(#[from] std::io::Error),
 }
 
-async fn serve<F>(
+async fn serve(
     stream: TcpStream,
-    accepted: &Accepted<F>,
+    accepted: &Arc<Accepted>,
     handshakes: &Incomplete,
     permits: &Semaphore,
-) -> Result<(), ServeError>
-where
-    F: AsyncFn(NodeId, GroupId, PeerMessage, Time),
-{
+) -> Result<(), ServeError> {
     stream.set_nodelay(true)?;
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
     socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))?;
@@ -296,13 +257,7 @@ where
         let Some(hello) = handshakes.run(pending_handshake).await.ok_or(ServeError::Evicted)?? else {
             return Ok(());
         };
-        if let Some(to_replicas) = thread_of_replicas(accepted.to_replicas.clone(), &hello).await {
-            let _permit = permit(permits, &accepted.peer_directory)?;
-            // The channel is closed when the node is stopping.
-            let _ = to_replicas.send((stream.into_std()?, hello)).await;
-            return Ok(());
-        }
-        return listen(stream, accepted, hello, permits).await;
+        return listen_on_lane(stream, |stream| stream, accepted, hello, permits).await;
     };
     let handshake = async {
         let mut stream = tls.acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?.stream;
@@ -312,16 +267,18 @@ where
         Ok::<_, ServeError>((stream, hello))
     };
     match handshakes.run(handshake).await.ok_or(ServeError::Evicted)?? {
-        (stream, Some(hello)) => listen(stream, accepted, hello, permits).await,
+        (stream, Some(hello)) => {
+            listen_on_lane(stream, |stream| stream.get_mut().0, accepted, hello, permits).await
+        }
         _ => Ok(()),
     }
 }
 
 /// Performs the handshake. `None` if the connection ends here, because the dialer only requested the list of members
 /// or connected too early.
-async fn run_handshake<S, F>(
+async fn run_handshake<S>(
     stream: &mut S,
-    accepted: &Accepted<F>,
+    accepted: &Accepted,
     proof: Option<Proof>,
     certificate: Option<DialerCertificate>,
 ) -> Result<Option<Hello>, ServeError>
@@ -371,18 +328,38 @@ where
     tokio::task::spawn_blocking(move || runtime.block_on(read)).await.map_err(std::io::Error::from)?
 }
 
-/// Receives messages until the connection ends.
-async fn listen<S, F>(
+/// Lets the thread of a lane [`listen`]. `socket_of` finds the socket below TLS.
+async fn listen_on_lane<S>(
     mut stream: S,
-    accepted: &Accepted<F>,
-    mut hello: Hello,
+    socket_of: fn(&mut S) -> &mut TcpStream,
+    accepted: &Arc<Accepted>,
+    hello: Hello,
     permits: &Semaphore,
 ) -> Result<(), ServeError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    F: AsyncFn(NodeId, GroupId, PeerMessage, Time),
 {
     let _permit = permit(permits, &accepted.peer_directory)?;
+    let reader = accepted.lanes.reader(hello.lane).await;
+    let accepted = accepted.clone();
+    let task = reader.spawn(async move {
+        // A socket wakes the event loop that has registered it.
+        let socket = socket_of(&mut stream);
+        *socket = TcpStream::from_std(socket2::SockRef::from(&*socket).try_clone()?.into())?;
+        listen(stream, &accepted, hello).await
+    });
+    match task.await {
+        // The node stops.
+        Err(error) if error.is_cancelled() => Ok(()),
+        ended => ended.map_err(std::io::Error::from)?,
+    }
+}
+
+/// Receives messages until the connection ends.
+async fn listen<S>(mut stream: S, accepted: &Accepted, mut hello: Hello) -> Result<(), ServeError>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
     let introduction = AdvertisedAddresses::new(hello.peer_address.clone(), &hello.client_urls);
     accepted.peer_directory.introduce(hello.from, introduction);
     accepted.default_keyspace.node.shared.monitor.with(|monitor| monitor.on_visit(hello.from));
@@ -454,13 +431,34 @@ struct Origin {
     access: Access,
 }
 
-impl<F: AsyncFn(NodeId, GroupId, PeerMessage, Time)> Accepted<F> {
+impl Accepted {
+    /// `sent_at` is on the clock of this node. This waits while a queue is full, which slows down the sender.
+    async fn deliver(&self, from: NodeId, group: GroupId, message: PeerMessage, sent_at: Time) {
+        let node = &self.default_keyspace.node;
+        let input = |message| Input::Peer { from, group, message, sent_at };
+        match message {
+            PeerMessage::PubSub(message) => node.shared.pubsub.receive(from, message),
+            PeerMessage::Lane { lane, .. } => {
+                for own in self.lanes.of(LaneKind::Raft).iter().filter(|local| local.lane.overlaps(lane)) {
+                    own.inbox.message(Event::Input(input(message.clone()))).await;
+                }
+            }
+            message => {
+                let shard = node.registry.load().shards.get(&group).cloned();
+                match shard {
+                    Some(shard) => shard.inbox.message(Event::Input(input(message))).await,
+                    None => node.early_messages.push(input(message)),
+                }
+            }
+        }
+    }
+
     async fn on_envelope(&self, neighbor: NodeId, envelope: Envelope) {
         let node = &self.default_keyspace.node;
         let incarnation = node.shared.monitor.with(|monitor| monitor.links().incarnation());
         match envelope.handling(self.me, incarnation, neighbor) {
             Handling::Relay => {
-                (self.deliver)(neighbor, DEFAULT_GROUP, PeerMessage::Envelope(envelope), node.clock.now())
+                self.deliver(neighbor, DEFAULT_GROUP, PeerMessage::Envelope(envelope), node.clock.now())
                     .await;
             }
             Handling::Open => {
@@ -511,17 +509,8 @@ impl<F: AsyncFn(NodeId, GroupId, PeerMessage, Time)> Accepted<F> {
             PeerMessage::WallClock { .. } => sent.earliest(now),
             _ => sent.on_receivers_clock(now),
         };
-        (self.deliver)(from, group, message, sent_at).await;
+        self.deliver(from, group, message, sent_at).await;
     }
-}
-
-/// Where the connection must move, if it is one between replicas without a leader.
-async fn thread_of_replicas(
-    to_replicas: Option<watch::Receiver<Option<mpsc::Sender<PlainConnection>>>>,
-    hello: &Hello,
-) -> Option<mpsc::Sender<PlainConnection>> {
-    let mut to_replicas = to_replicas.filter(|_| hello.lane >= REPLICAS_LANE)?;
-    tokio::time::timeout(REPLICAS_TIMEOUT, to_replicas.wait_for(Option::is_some)).await.ok()?.ok()?.clone()
 }
 
 /// Counts a connection after its handshake. The limit follows the number of members.

@@ -1,9 +1,9 @@
 //! Messages between nodes over TCP.
 //!
-//! Each node connects twice to every other one, with one connection per [`Priority`](quorate_node::Priority). It sends only on
-//! the connections that it opened. So a heartbeat never waits behind a megabyte of log entries. A connection starts
-//! with a handshake that contains the protocol version, the cluster, the sender and the receiver. So nodes of different
-//! clusters or versions never exchange messages. After it, there are frames:
+//! Each lane connects twice to every other node, with one connection per [`Priority`](quorate_node::Priority). It sends
+//! only on the connections that it opened. So a heartbeat never waits behind a megabyte of log entries. A connection
+//! starts with a handshake that contains the protocol version, the cluster, the sender and the receiver. So nodes of
+//! different clusters or versions never exchange messages. After it, there are frames:
 //!
 //! ```text
 //! ┌────────────────────┬───────────────────────┬─────────────────────────────────┐
@@ -37,8 +37,8 @@ mod socket;
 
 pub use discovery::{Discovery, DiscoveryError, discover, overhear};
 pub use frame::put_message;
-pub use handshake::{DIALER_LEN_BYTES, Hello, PROTOCOL_VERSION, REPLICAS_LANE, Seeker, dialer};
-pub use incoming::{Accepted, PlainConnection, accept_peers, read_connections};
+pub use handshake::{DIALER_LEN_BYTES, Hello, PROTOCOL_VERSION, Seeker, dialer};
+pub use incoming::{Accepted, accept_peers};
 pub use outgoing::{Outgoing, PeerSender};
 pub use registration::register_with_all;
 pub use security::PeerSecurity;

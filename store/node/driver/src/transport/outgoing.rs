@@ -1,8 +1,8 @@
 //! Sends messages to one peer on one connection.
 //!
 //! The executor appends frames to a queue and flushes it after each iteration of its loop. The socket takes as much as
-//! it can without waking up a task. The task of the connection writes the rest. Without a connection, messages are dropped,
-//! because they would be outdated later.
+//! it can without waking up a task. The task of the connection writes the rest. Without a connection, messages are
+//! dropped, because they would be outdated later.
 //!
 //! A long message is encoded and written on another thread. This can take a tenth of a second, and heartbeats must not
 //! wait for it.
@@ -245,7 +245,8 @@ impl Shared {
             match connection.try_write(&queue.frames[written..]) {
                 Ok(len) => written += len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The socket is full or has failed. The connection's task waits until it can write, or gets the error too.
+                // The socket is full or has failed. The connection's task waits until it can write, or gets the error
+                // too.
                 Err(_) => break,
             }
         }

@@ -44,6 +44,8 @@ impl Keyspace {
             splits: self.splits,
             splitting: self.splitting,
             has_leader: self.level.has_leader(),
+            is_placeable: self.is_placeable(),
+            leader_region: self.leader_region.clone(),
             replication_factor: self.replicas,
             awaited_version,
             gate: self.gate,

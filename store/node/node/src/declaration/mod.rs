@@ -151,7 +151,7 @@ pub struct Keyspace {
     /// Number of nodes that an eventual read queries; the default is 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<u8>,
-    /// Number of nodes that store each linearizable or eventual shard; the default is all.
+    /// Number of nodes that store each linearizable or eventual shard; the default is all, or five with a leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
     /// Number of shards at the start. Without it and without `replicas`, the keyspace is not sharded.

@@ -19,7 +19,7 @@ pub const MAX_RAFT_SHARDS: u16 = 256;
 /// The minimum of [`Keyspace::replicas`] with a leader. With fewer, it could not lose any node.
 pub(super) const VOTERS: u8 = 3;
 /// The maximum number of shards of all keyspaces together.
-pub const MAX_SHARDS: usize = 2048;
+pub const MAX_SHARDS: usize = 4096;
 /// The default of [`Keyspace::split_bytes`].
 const DEFAULT_SPLIT_BYTES: u64 = 1 << 30;
 
@@ -28,6 +28,12 @@ impl Keyspace {
     #[must_use]
     pub fn is_sharded(&self) -> bool {
         self.replicas.is_some() || self.shards.is_some()
+    }
+
+    /// Whether it has a leader, and nodes without a copy can serve its clients.
+    #[must_use]
+    pub fn is_placeable(&self) -> bool {
+        self.level == Level::Linearizable && self.data == Data::Redis
     }
 
     /// Whether its shards can split.
@@ -107,9 +113,7 @@ pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
     if level.has_leader() {
         return match (keyspace.replicas, keyspace.shards) {
             (None, None) => Ok(()),
-            _ if level != Level::Linearizable || keyspace.data != Data::Redis => {
-                Err(DeclarationError::NotIntoGroups { name })
-            }
+            _ if !keyspace.is_placeable() => Err(DeclarationError::NotIntoGroups { name }),
             (Some(0..VOTERS), _) => Err(DeclarationError::TooFewVoters { name }),
             (_, Some(shards)) if !(1..=MAX_RAFT_SHARDS).contains(&shards) => {
                 Err(DeclarationError::BadGroups { name })
@@ -199,11 +203,11 @@ mod tests {
         check(&players("linearizable", "shards = 0\n"), "from 1 to 256");
         check(&players("linearizable", "shards = 257\n"), "from 1 to 256");
         check(&players("sequential", "shards = 2\n"), "linearizable or eventual");
-        let all = [1, 2, 3, 4, 5, 6, 7, 8].map(|select| {
+        let all = std::array::from_fn::<_, 16, _>(|select| {
             one(&format!("k{select}"), "linearizable")
                 + &format!("data = \"redis\"\nselect = {select}\nshards = 256\n")
         });
-        check(&all.concat(), "more than 2048 shards");
+        check(&all.concat(), "more than 4096 shards");
         check(&(one("orders", "linearizable") + "shards = 2\n"), "need `data = \"redis\"`");
     }
 }

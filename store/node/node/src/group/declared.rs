@@ -1,13 +1,28 @@
 //! The settings of a group that its keyspace declares.
 
-use crate::declaration::{Durability, Keyspace};
+use crate::declaration::{Data, Durability, Keyspace, Level};
 use crate::group::Group;
 use crate::group::unsynced::Unsynced;
-use quorate_consensus::raft::Role;
+use crate::lane::ROUND_MAX;
+use quorate_consensus::raft::{Config, Role};
 use quorate_membership::{HandoverTurns, PreferredLeader};
 use quorate_types::Time;
+use std::time::Duration;
 
 impl Group {
+    /// The settings of a group of this keyspace, from those of its node.
+    #[must_use]
+    pub fn raft_config(of_node: Config, keyspace: &Keyspace) -> Config {
+        // Followers serve watches and sequential reads without asking the leader, so these need each commit at once.
+        let followers_ask = keyspace.data == Data::Redis && keyspace.level == Level::Linearizable;
+        Config {
+            batching_delay: if followers_ask { ROUND_MAX } else { Duration::ZERO },
+            defers_appends: followers_ask && keyspace.shard_count() == 1,
+            read_hedge_delay: Some(ROUND_MAX),
+            ..of_node.one_of(keyspace.shard_count().into())
+        }
+    }
+
     /// Sets the first declaration. All groups of a node share the `turns`.
     ///
     /// With [`Durability::Memory`], the core must be informed after a crash that entries
@@ -20,6 +35,7 @@ impl Group {
 
     /// The keyspace has another declaration. The group needs the list of members again.
     pub(crate) fn declare(&mut self, now: Time, keyspace: &Keyspace) {
+        self.raft.set_batching(&Group::raft_config(self.raft.config().clone(), keyspace));
         self.unsynced = match keyspace.durability {
             Durability::Memory => self.unsynced.take().or_else(|| Some(Unsynced::after_other_writes())),
             Durability::Disk => None,

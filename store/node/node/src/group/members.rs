@@ -6,9 +6,10 @@ use crate::input::Effect;
 use quorate_consensus::raft::{self, Configuration, Role};
 use quorate_membership::{ClusterMetadata, InitialVoters};
 use quorate_types::Time;
+use std::sync::Arc;
 
 impl Group {
-    pub(super) fn on_members(&mut self, now: Time, list: &ClusterMetadata, out: &mut Vec<Effect>) {
+    pub(super) fn on_members(&mut self, now: Time, list: &Arc<ClusterMetadata>, out: &mut Vec<Effect>) {
         self.lost.extend(&list.lost);
         self.backup_reach.set(now, &list.backup.cut_off);
         self.set_non_members(now, list);

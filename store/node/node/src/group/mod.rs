@@ -10,9 +10,10 @@ mod invalid_messages;
 mod log;
 mod members;
 mod nearby_reads;
-mod non_members;
+pub(crate) mod non_members;
 mod pending;
 mod preferred_leader;
+mod quiescence;
 mod reads;
 mod recovery;
 mod redis;
@@ -29,6 +30,7 @@ use crate::group::pending::Pending;
 use crate::group::reads::Reads;
 use crate::group::unsynced::Unsynced;
 use crate::input::{ChunkRequest, Effect, Input, LogRequest, ReadRequest, SnapshotChunk, WriteRequest};
+use crate::lane::Topic;
 use crate::peer::PeerMessage;
 use crate::status::ShardStatus;
 use quorate_consensus::raft::{self, Proposal, ProposalId, Raft, Rejection, Retention, Role};
@@ -78,6 +80,7 @@ pub struct Group {
     pub(crate) forwarding: Option<Forwarding>,
     non_members: NonMembers,
     splits: split::Splits,
+    quiescence: quiescence::Quiescence,
     /// The members that this node has not reached for seconds.
     unreachable: Arc<BTreeSet<NodeId>>,
     /// Their messages are ignored, also those that the transport has already accepted.
@@ -115,6 +118,7 @@ impl Group {
             forwarding: None,
             non_members: NonMembers::default(),
             splits: split::Splits::default(),
+            quiescence: quiescence::Quiescence::default(),
             unreachable: Arc::default(),
             lost: BTreeSet::new(),
             scratch: Vec::new(),
@@ -162,7 +166,8 @@ impl Group {
             forwarding,
             self.reconciler.next_deadline(),
         ];
-        let others = [self.raft.next_deadline(), self.non_members.next_deadline(), self.splits.due_at];
+        let announcement = self.non_members.next_deadline().filter(|_| !self.is_quiescent(Topic::Leaders));
+        let others = [self.raft_deadline(), announcement, self.splits.due_at];
         own.into_iter().chain(others).flatten().min()
     }
 
@@ -351,7 +356,10 @@ impl Group {
             raft::Effect::Send { to, message } => {
                 out.push(Effect::Send { to, group, message: PeerMessage::Raft(message) });
             }
-            raft::Effect::Apply { entries } => out.push(Effect::Apply { group, entries }),
+            raft::Effect::Apply { entries } => {
+                self.quiescence.on_committed(now, &entries);
+                out.push(Effect::Apply { group, entries });
+            }
             raft::Effect::ReadReady { id, .. } => {
                 if !self.on_round_ready(id, out) {
                     let sequences = self.reads.serve(now, id);
@@ -529,7 +537,9 @@ impl Group {
         self.reconcile_members(now, out);
         self.advance_split(now, out);
         self.move_leadership(now, out);
-        self.announce_leader(now, out);
+        if !self.is_quiescent(Topic::Leaders) {
+            self.announce_leader(now, out);
+        }
         self.delete_data(now, out);
         if self.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_due(now)) {
             self.check_forwarded(now, out);

@@ -38,8 +38,12 @@ pub(crate) struct NearbyReads {
 impl NearbyReads {
     pub fn set_members(&mut self, list: &ClusterMetadata, group: GroupId, me: NodeId) {
         let Some(placement) = list.placement(group) else { return };
-        self.proximity.set_regions(list, me);
-        let others = list.present.keys().filter(|id| **id != me && placement.contains(**id));
+        let others = placement
+            .nodes
+            .iter()
+            .chain(&placement.learners)
+            .filter(|id| **id != me && list.present.contains_key(id));
+        self.proximity.set_regions(list, me, others.clone().copied());
         self.replicas = others.map(|id| (*id, Time(0))).collect();
         self.replicas.shared_sort_by_key(|(id, _)| id.0.wrapping_sub(me.0));
     }

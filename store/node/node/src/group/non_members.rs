@@ -3,30 +3,34 @@
 //! **Problem:** clients connect to any node, but a group can be on a few nodes only. The others cannot learn its leader
 //! from the log, nor the outcomes of requests to a lost leader. **Idea:** the leader notifies them, at once and then
 //! every second. They forward requests to it, as followers do. They also respond, so that the leader knows whether
-//! their clients still wait.
+//! their clients still wait. Once all agree, the [heartbeats of their lanes](crate::heartbeats) replace these messages.
 
 use super::Group;
 use crate::forwarded::send;
 use crate::group::invalid_messages::TERM_STEP_MAX;
 use crate::input::Effect;
+use crate::lane::Claim;
 use crate::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine};
 use quorate_consensus::raft::{self, Configuration, Role};
 use quorate_membership::ClusterMetadata;
-use quorate_types::{CollectMap, LogIndex, NodeId, Term, Time, bug};
+use quorate_types::codec::Codec;
+use quorate_types::{LogIndex, NodeId, StateHash, Term, Time, bug};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How often a leader announces itself.
-const INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 /// For how long a node counts as present after its last message.
-const TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A node's view of the other nodes, if a group is not on all of them.
 #[derive(Default)]
 pub(crate) struct NonMembers {
-    /// All nodes of the cluster, with the time of their last response as non-members. Empty if all of them keep the
-    /// group.
-    nodes: BTreeMap<NodeId, Option<Time>>,
+    /// The cluster, unless all its nodes keep the group.
+    list: Option<Arc<ClusterMetadata>>,
+    /// On a leader: the time of the last response of each non-member.
+    responded_at: BTreeMap<NodeId, Time>,
     /// The nodes that should keep the group, if not all do.
     placed_on: Option<Configuration>,
     /// Whether this node should have no copy.
@@ -35,9 +39,10 @@ pub(crate) struct NonMembers {
     announce_at: Option<Time>,
     /// The members in its last announcement.
     announced: Configuration,
+    announced_hash: u64,
+    /// Whether it has announced itself since [`NonMembers::take_announced`].
+    has_announced: bool,
     hint: Option<LeaderHint>,
-    /// The nodes that were removed from the cluster.
-    removed: Vec<NodeId>,
     /// The term in which this leader has tried to hand over because it should have no copy.
     handed_over: Option<Term>,
 }
@@ -47,7 +52,14 @@ struct LeaderHint {
     term: Term,
     leader: NodeId,
     members: Configuration,
+    members_hash: u64,
     at: Time,
+}
+
+fn hash(members: &Configuration) -> u64 {
+    let mut hash = StateHash::default();
+    hash.add_item(&members.encoded());
+    hash.0 as u64
 }
 
 impl NonMembers {
@@ -62,21 +74,42 @@ impl NonMembers {
 
     /// Whether a node without a copy still responds to this leader.
     pub(crate) fn is_active(&self, now: Time, id: NodeId) -> bool {
-        self.nodes.get(&id).copied().flatten().is_some_and(|at| now < at + TIMEOUT)
+        self.responded_at.get(&id).is_some_and(|at| now < *at + TIMEOUT)
+    }
+
+    pub(super) fn announced_leader(&self) -> Option<NodeId> {
+        self.hint.as_ref().map(|hint| hint.leader)
+    }
+
+    pub(super) fn take_announced(&mut self) -> bool {
+        std::mem::take(&mut self.has_announced)
+    }
+
+    /// A heartbeat has stood for an announcement in this term, or for its response.
+    pub(super) fn on_heard(&mut self, from: NodeId, term: Term, at: Time) {
+        match self.hint.as_mut().filter(|hint| (hint.leader, hint.term) == (from, term)) {
+            Some(hint) => hint.at = hint.at.max(at),
+            None => self.on_response(from, at),
+        }
+    }
+
+    fn on_response(&mut self, from: NodeId, at: Time) {
+        if self.list.as_ref().is_some_and(|list| list.present.contains_key(&from)) {
+            let responded_at = self.responded_at.entry(from).or_default();
+            *responded_at = at.max(*responded_at);
+        }
     }
 }
 
 impl Group {
-    pub(super) fn set_non_members(&mut self, now: Time, list: &ClusterMetadata) {
+    pub(super) fn set_non_members(&mut self, now: Time, list: &Arc<ClusterMetadata>) {
         let placement = list.placement(self.id);
-        let ids = list.present.keys().filter(|_| placement.is_some());
-        let last_contact = |id: &NodeId| (*id, self.non_members.nodes.get(id).copied().flatten());
-        self.non_members.nodes = ids.map(last_contact).collect_map();
-        self.non_members.removed = list.removed.keys().copied().filter(|_| placement.is_some()).collect();
+        self.non_members.list = placement.map(|_| list.clone());
+        self.non_members.responded_at.retain(|id, _| list.present.contains_key(id));
         self.non_members.placed_on =
             placement.map(|placement| Configuration::of_voters(placement.nodes.iter().copied().collect()));
         self.non_members.is_one = placement.is_some_and(|placement| !placement.contains(self.me));
-        self.non_members.announce_at = (!self.non_members.nodes.is_empty()).then_some(now);
+        self.non_members.announce_at = placement.map(|_| now);
     }
 
     /// Whether this node neither has a copy nor should have one.
@@ -90,7 +123,7 @@ impl Group {
     pub(crate) fn needed_elsewhere(&self) -> Vec<NodeId> {
         match &self.non_members.hint {
             Some(hint) => hint.members.members().chain([hint.leader]).collect(),
-            None => self.non_members.removed.clone(),
+            None => self.non_members.list.iter().flat_map(|list| list.removed.keys().copied()).collect(),
         }
     }
 
@@ -121,7 +154,7 @@ impl Group {
     pub(super) fn members(&self) -> Configuration {
         let own = self.raft.configuration();
         match &self.non_members.hint {
-            _ if self.non_members.nodes.is_empty() || own.contains(self.me) => own.clone(),
+            _ if self.non_members.list.is_none() || own.contains(self.me) => own.clone(),
             Some(hint) => hint.members.clone(),
             None => Configuration::default(),
         }
@@ -137,7 +170,7 @@ impl Group {
     pub(super) fn step_towards(&mut self, target: Configuration) -> raft::Input {
         let present = self.raft.configuration();
         let has_caught_up = |id: &NodeId| self.raft.has_caught_up(*id);
-        if self.non_members.nodes.is_empty() {
+        if self.non_members.list.is_none() {
             return raft::Input::ChangeMembers { target };
         }
         let mut successors = target.voters().iter().filter(|id| present.is_voter(**id) && has_caught_up(id));
@@ -159,10 +192,24 @@ impl Group {
     }
 
     /// Learners are among them: they may not have the end of the log yet.
-    fn non_members(&self) -> Vec<NodeId> {
-        let nodes = self.non_members.nodes.keys().copied();
+    pub(super) fn non_members(&self) -> Vec<NodeId> {
+        let nodes = self.non_members.list.iter().flat_map(|list| list.present.keys().copied());
         // A leader that has left the group is not a non-member yet.
         nodes.filter(|id| *id != self.me && !self.is_voter(*id)).collect()
+    }
+
+    /// What this leader has announced, or what this node has accepted. `None` if the next announcement has an effect.
+    pub(super) fn claim_about_leader(&self) -> Option<Claim> {
+        self.non_members.list.as_ref()?;
+        if self.raft.role() == Role::Leader {
+            let is_announced = *self.raft.configuration() == self.non_members.announced;
+            return is_announced
+                .then(|| Claim { term: self.raft.term(), state: self.non_members.announced_hash });
+        }
+        let hint = self.non_members.hint.as_ref()?;
+        let is_uninformed =
+            !hint.members.contains(self.me) && self.raft.possible_members().contains(&self.me);
+        (!is_uninformed).then_some(Claim { term: hint.term, state: hint.members_hash })
     }
 
     /// This node leads now, or time has passed.
@@ -177,6 +224,8 @@ impl Group {
             let term = self.raft.term();
             let members = self.raft.configuration().clone();
             self.non_members.announced = members.clone();
+            self.non_members.announced_hash = hash(&members);
+            self.non_members.has_announced = true;
             let message = RedisMessage::Leads { term, members };
             self.non_members().into_iter().for_each(|to| send(self.id, to, message.clone(), out));
         }
@@ -184,7 +233,7 @@ impl Group {
 
     /// Another node became the leader, or this one.
     pub(super) fn on_new_leader(&mut self, now: Time, out: &mut Vec<Effect>) {
-        if !self.non_members.nodes.is_empty() {
+        if self.non_members.list.is_some() {
             self.non_members.announce_at = Some(now);
             self.announce_leader(now, out);
         }
@@ -217,7 +266,8 @@ impl Group {
         if term < hint {
             return;
         }
-        self.non_members.hint = Some(LeaderHint { term, leader: from, members, at: now });
+        self.non_members.hint =
+            Some(LeaderHint { term, leader: from, members_hash: hash(&members), members, at: now });
         if self.leader() != before {
             self.check_forwarded(now, out);
         }
@@ -226,9 +276,7 @@ impl Group {
 
     /// A node without a copy has responded. If it still believes that it is a member, it gets the entry without it.
     pub(super) fn on_present(&mut self, now: Time, from: NodeId, is_uninformed: bool, out: &mut Vec<Effect>) {
-        if let Some(last_contact) = self.non_members.nodes.get_mut(&from) {
-            *last_contact = Some(now);
-        }
+        self.non_members.on_response(from, now);
         if is_uninformed {
             self.raft_step(now, raft::Input::InformRemoved { id: from }, out);
         }

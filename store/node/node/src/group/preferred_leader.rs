@@ -6,6 +6,13 @@ use quorate_consensus::raft::{self, Role};
 use quorate_types::{Time, bug};
 
 impl Group {
+    /// Whether this leader will hand over when its turn comes.
+    pub(super) fn has_better_leader(&self) -> bool {
+        let mut better = self.preferred_leader.iter().flat_map(|preferred| preferred.better_than(self.me));
+        self.backup_reach.avoids(self.me, self.raft.configuration().voters())
+            || better.any(|id| self.raft.configuration().is_voter(*id) && self.raft.is_active(*id))
+    }
+
     /// A leader gets here with each heartbeat.
     pub(super) fn move_leadership(&mut self, now: Time, out: &mut Vec<Effect>) {
         if self.raft.role() != Role::Leader {

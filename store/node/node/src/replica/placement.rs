@@ -19,7 +19,7 @@ impl Replica {
         let Some(placement) = list.replicas.get(&self.id) else { return };
         let me = self.core.replica().node;
         if placement.replication_factor.is_some() {
-            self.forwarding.proximity.set_regions(list, me);
+            self.forwarding.proximity.set_regions(list, me, list.present.keys().copied());
             self.forwarding.set_replicas(others(placement, list, me));
         }
         self.placement = Some(placement.clone());

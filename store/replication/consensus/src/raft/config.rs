@@ -22,6 +22,14 @@ pub struct Config {
     /// Whether heartbeats are due at multiples of their interval. Then all groups of a node send theirs at once, and
     /// share a wake-up and a packet. No heartbeat is later because of this.
     pub aligns_heartbeats: bool,
+    /// How long a message can wait for the next one, if no client waits for it: a new commit index, and entries for a
+    /// member that the last commit has not needed. Members that read get both at once.
+    pub batching_delay: Duration,
+    /// Whether entries wait like that. Other groups may send to the member anyway, and then it saves nothing.
+    pub defers_appends: bool,
+    /// If set, reads ask only the fastest quorum at first, and all members after this time. Then later reads also get a
+    /// round of their own, so that a long link has several in flight.
+    pub read_hedge_delay: Option<Duration>,
     /// Maximum size of the entries in one `Append`. A larger entry is sent alone.
     pub max_append_bytes: usize,
     /// Maximum number of unacknowledged `Append`s per follower.
@@ -61,6 +69,12 @@ pub struct Config {
 /// Limits the number of groups among which [`Config::one_of`] divides the entries in progress.
 const BUSY_GROUPS: usize = 16;
 
+/// The first multiple of `interval` after `time`. Timers at such times fire together in all groups of a node.
+pub(super) fn next_multiple(time: Time, interval: Duration) -> Time {
+    let interval_ns = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX);
+    Time(time.0 - time.0.checked_rem(interval_ns).unwrap_or(0)) + interval
+}
+
 impl Config {
     #[must_use]
     pub fn new(id: NodeId) -> Self {
@@ -70,6 +84,9 @@ impl Config {
             election_timeout_max: Duration::from_millis(300),
             heartbeat_interval: Duration::from_millis(50),
             aligns_heartbeats: false,
+            batching_delay: Duration::ZERO,
+            defers_appends: false,
+            read_hedge_delay: None,
             max_append_bytes: 1 << 20,
             max_inflight_appends: 64,
             max_inflight_bytes: 16 << 20,
@@ -90,8 +107,11 @@ impl Config {
 
     /// The time from a heartbeat at `now` to the next one.
     pub(super) fn until_next_heartbeat(&self, now: Time) -> Duration {
-        let interval_ns = u64::try_from(self.heartbeat_interval.as_nanos()).unwrap_or(u64::MAX);
-        Duration::from_nanos(interval_ns - if self.aligns_heartbeats { now.0 % interval_ns } else { 0 })
+        if self.aligns_heartbeats {
+            next_multiple(now, self.heartbeat_interval).since(now)
+        } else {
+            self.heartbeat_interval
+        }
     }
 
     /// The settings of one of several groups that share the memory. A busy one can have more than its share of the

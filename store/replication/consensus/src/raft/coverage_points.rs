@@ -78,6 +78,8 @@ quorate_types::coverage_points! {
     SNAPSHOT_REFUSED, "raft: a snapshot was refused because the log is ahead";
     SNAPSHOT_KEPT_LOG, "raft: a snapshot was installed and the log after it was kept";
     SNAPSHOT_FOR_LOG_ONLY, "raft: a snapshot repaired the log of a machine that was ahead";
+    READ_HEDGED, "raft: reads waited so long that all members got another round";
+    APPEND_DEFERRED, "raft: a member that the quorum did not need got its entries in batches";
     // Transfers.
     TRANSFER_FINISHED, "raft: a leadership transfer succeeded";
     TRANSFER_GIVEN_UP, "raft: a leadership transfer was aborted";

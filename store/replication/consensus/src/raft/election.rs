@@ -95,10 +95,22 @@ impl Election {
 
 impl Raft {
     pub(super) fn restart_election_timer(&mut self) {
+        self.restart_election_timer_at(self.now);
+    }
+
+    /// The known leader was alive at this time.
+    pub(super) fn on_leader_heard(&mut self, at: Time) {
+        if self.election.contact < Some(at) {
+            self.election.contact = Some(at);
+            self.restart_election_timer_at(at);
+        }
+    }
+
+    fn restart_election_timer_at(&mut self, start: Time) {
         let min = self.config.election_timeout_min;
         let max = self.config.election_timeout_max;
         let nanos = self.rng.between(min.as_nanos() as u64, max.as_nanos() as u64) * self.election.backoff();
-        self.election.deadline = Time(self.now.0.saturating_add(nanos));
+        self.election.deadline = Time(start.0.saturating_add(nanos));
     }
 
     /// Whether this member heard from a leader so recently that no other one may be elected.
@@ -195,6 +207,25 @@ impl Raft {
     fn is_voting(&self) -> bool {
         bug!(ELECTION_DURING_VOTE, return false);
         self.leader.is_none() && !self.disk.has_hard_state() && self.is_promotable()
+    }
+
+    /// Whether a tick at this time would start an election.
+    #[must_use]
+    pub fn is_election_due(&self, now: Time) -> bool {
+        self.leadership.is_none() && self.election.deadline <= now && self.can_campaign()
+    }
+
+    /// Lets the timeout that is due pass without an election, because other groups have too many. A tick must follow.
+    pub fn skip_election(&mut self, now: Time) {
+        assert!(self.is_election_due(now), "only a silent leader is forgotten");
+        self.now = self.now.max(now);
+        self.restart_election_timer();
+        self.set_leader(None);
+    }
+
+    /// The next tick starts the election that was skipped.
+    pub fn resume_election(&mut self, now: Time) {
+        self.election.hurry(now);
     }
 
     /// No leader was heard from for an election timeout.
@@ -311,6 +342,11 @@ impl Raft {
         } else if !self.is_up_to_date(last_index, last_term) {
             coverage_points::PRE_VOTE_REFUSED_FOR_SHORTER_LOG.reach();
             self.repair.refusals = self.repair.refusals.saturating_add(1);
+            // A member that gets batches is usually behind. Its timeout counts for this one, so a failover takes no
+            // longer.
+            if self.config.defers_appends && self.leader.is_some() {
+                self.election.hurry(self.now);
+            }
         }
         self.send(
             from,

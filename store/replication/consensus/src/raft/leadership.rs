@@ -10,7 +10,7 @@ use super::coverage_points;
 use super::message::ForwardId;
 use super::progress::Progress;
 use super::proposal::SeenForwards;
-use super::read::{ReadRounds, Waiter};
+use super::read::{FastestQuorum, ReadRounds, Waiter};
 use quorate_types::{LogIndex, NodeId, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,6 +27,9 @@ pub(super) struct Leadership {
     appended_bytes: u64,
     retention_due: Time,
     reads: ReadRounds,
+    /// When members get the commit index, unless an `Append` carries it before.
+    commit_notice_due: Option<Time>,
+    pub(super) fastest: FastestQuorum,
     /// Whether another leader may be elected at any moment, because a member may have started an election that ignores
     /// leases. It is never reset.
     leases_are_invalid: bool,
@@ -56,6 +59,8 @@ impl Leadership {
             appended_bytes: 0,
             retention_due: heartbeat_due,
             reads: ReadRounds::default(),
+            commit_notice_due: None,
+            fastest: FastestQuorum::default(),
             leases_are_invalid: false,
             transfer: None,
             stall_was_handled: false,
@@ -74,11 +79,33 @@ impl Leadership {
         self.has_committed(commit)
     }
 
-    /// When the next heartbeat is due or the transfer is aborted, whichever is first.
+    /// When the next heartbeat or commit notice is due, or the transfer is aborted.
     pub(super) fn next_deadline(&self) -> Time {
-        self.transfer
-            .as_ref()
-            .map_or(self.heartbeat_due, |transfer| transfer.deadline.min(self.heartbeat_due))
+        let transfer = self.transfer.as_ref().map(|transfer| transfer.deadline);
+        [transfer, self.commit_notice_due].into_iter().flatten().fold(self.heartbeat_due, Time::min)
+    }
+
+    /// Whether the notice of `commit` can wait. The first one of a leader cannot: members learn from it what has become
+    /// of their requests to the previous leader.
+    pub(super) fn delay_commit_notice(&mut self, commit: LogIndex, due: Time) -> bool {
+        self.commit_notice_due = (commit > self.no_op).then_some(due);
+        self.commit_notice_due.is_some()
+    }
+
+    pub(super) fn take_commit_notice(&mut self, now: Time) -> bool {
+        self.commit_notice_due.take_if(|due| *due <= now).is_some()
+    }
+
+    /// When the newest round began, if reads wait that another round to all members could serve sooner.
+    pub(super) fn unhedged_since(&self) -> Option<Time> {
+        let newest = self.reads.newest();
+        let can_help =
+            self.reads.are_open() && (self.reads.has_held() || !self.fastest.has_asked_all(newest));
+        can_help.then(|| self.reads.began_at(newest)).flatten()
+    }
+
+    pub(super) fn read_rounds(&self) -> &ReadRounds {
+        &self.reads
     }
 
     /// Whether a heartbeat is due. If so, the next one is due after `interval`.

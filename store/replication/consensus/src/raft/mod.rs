@@ -27,6 +27,7 @@ mod disk;
 mod election;
 mod following;
 mod forced;
+mod idle;
 mod input;
 mod leadership;
 mod log;
@@ -205,6 +206,12 @@ impl Raft {
         );
     }
 
+    /// Changes [`Config::batching_delay`] and [`Config::defers_appends`] to those of `config`.
+    pub fn set_batching(&mut self, config: &Config) {
+        self.config.batching_delay = config.batching_delay;
+        self.config.defers_appends = config.defers_appends;
+    }
+
     /// When to send the next [`Input::Tick`]. Always `Some` while the member works.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
@@ -218,7 +225,10 @@ impl Raft {
         let stall = self.disk.stalls_at(self.config.disk_stall_timeout);
         // A stall that was already noticed is checked again with each heartbeat.
         let stall = stall.filter(|at| *at > self.now);
-        [Some(leadership.next_deadline()), stall].into_iter().flatten().min()
+        [Some(leadership.next_deadline()), stall, self.hedge_deadline(), self.deferral_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn on_tick(&mut self, out: &mut Vec<Effect>) {

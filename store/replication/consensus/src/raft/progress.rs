@@ -15,7 +15,7 @@ mod meter;
 mod outgoing;
 
 use super::catch_up::CatchUp;
-use super::config::Config;
+use super::config::{Config, next_multiple};
 use meter::Meter;
 pub(super) use outgoing::OutgoingSnapshot;
 use quorate_types::{LogIndex, NodeId, Time};
@@ -52,6 +52,11 @@ pub struct Progress {
     waiting_since: Time,
     /// The newest commit index that was sent to this member.
     commit_sent: LogIndex,
+    /// Until when its clients probably wait for new commit indexes.
+    reads_until: Time,
+    /// When the last `Append` was sent, and until when the next one waits for more entries.
+    sent_at: Time,
+    deferred_until: Option<Time>,
     /// How often this member has rejected an entry that it had acknowledged, since its last acknowledgment.
     denials: u32,
     last_contact: Time,
@@ -81,6 +86,9 @@ impl Progress {
             is_probing: false,
             waiting_since: now,
             commit_sent: LogIndex(0),
+            reads_until: Time(0),
+            sent_at: now,
+            deferred_until: None,
             denials: 0,
             last_contact: now,
             confirmed_round: 0,
@@ -165,6 +173,36 @@ impl Progress {
         is_newer
     }
 
+    pub(super) fn on_read(&mut self, until: Time) {
+        self.reads_until = until;
+        self.deferred_until = None;
+    }
+
+    /// The whole log is committed. If the others have done that sooner, this member gets one `Append` in each `delay`.
+    /// So it syncs less often. A commit that takes longer than `delay` defers nothing.
+    pub(super) fn on_all_committed(&mut self, now: Time, commit: LogIndex, delay: Duration) {
+        let is_slower = self.state == ProgressState::Replicate && self.matched < commit && self.next > commit;
+        let until = next_multiple(self.sent_at, delay);
+        if is_slower && !self.is_reading(now) && now < until {
+            self.deferred_until = Some(until);
+        }
+    }
+
+    /// When deferred entries up to `last` must be sent, if there are any.
+    pub(super) fn deferred_until(&self, last: LogIndex) -> Option<Time> {
+        self.deferred_until.filter(|_| self.next <= last)
+    }
+
+    /// Ends the deferral if it is over. Returns whether it continues.
+    pub(super) fn check_deferral(&mut self, now: Time) -> bool {
+        self.deferred_until.take_if(|until| *until <= now);
+        self.deferred_until.is_some()
+    }
+
+    pub(super) fn is_reading(&self, now: Time) -> bool {
+        now < self.reads_until
+    }
+
     /// Whether the member has the entry at `index`, and was told that it is committed.
     pub(super) fn knows_committed(&self, index: LogIndex) -> bool {
         self.commit_sent.min(self.matched) >= index
@@ -225,6 +263,7 @@ impl Progress {
     }
 
     pub(super) fn on_sent(&mut self, last: LogIndex, len_bytes: usize, now: Time) {
+        self.sent_at = now;
         match self.state {
             ProgressState::Probe => {
                 self.is_probing = true;

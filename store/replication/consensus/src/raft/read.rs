@@ -14,6 +14,7 @@
 //!
 //! Source: dissertation §6.4 (read index), §6.4.1 (leases), Raft §8 (the first entry of a leader must be committed).
 
+mod fastest;
 mod queue;
 mod rounds;
 
@@ -21,6 +22,7 @@ use super::Raft;
 use super::coverage_points;
 use super::input::Effect;
 use super::message::{Body, ReadId, Rejection};
+pub(super) use fastest::FastestQuorum;
 pub(super) use queue::ReadQueue;
 use quorate_types::{LogIndex, NodeId, Time, bug};
 pub(super) use rounds::ReadRounds;
@@ -71,6 +73,13 @@ impl Raft {
         if self.leadership.is_none() || self.reads_are_full() {
             return self.send(from, Body::ReadIndexReply { id, index: None }, out);
         }
+        let until = self.now + self.config.election_timeout_max;
+        self.progress_mut(from).into_iter().for_each(|progress| progress.on_read(until));
+        if !self.config.batching_delay.is_zero() {
+            // The response names an index, and the member may lack that entry, or not know that it is committed.
+            self.replicate_to(from, out);
+            self.send_commit_notices(false, out);
+        }
         if self.is_quorum_with(from) {
             coverage_points::READ_VOUCHED.reach();
             return self.confirm_read(Waiter::Remote(from, id), self.commit, out);
@@ -116,17 +125,39 @@ impl Raft {
     pub(super) fn start_read_round_if_needed(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &self.leadership else { return };
         if leadership.is_round_due(self.commit) {
-            self.start_round(out);
+            let fastest = self
+                .config
+                .read_hedge_delay
+                .and_then(|_| leadership.fastest.get(self.config.id, self.log.configuration()));
+            let fastest = fastest.map(<[NodeId]>::to_vec);
+            self.start_round(fastest.as_deref(), out);
         }
     }
 
-    /// Sends heartbeats to all members. All waiting reads join this round.
-    pub(super) fn start_round(&mut self, out: &mut Vec<Effect>) {
+    /// When reads have waited so long that all members get another round.
+    pub(super) fn hedge_deadline(&self) -> Option<Time> {
+        Some(self.leadership.as_ref()?.unhedged_since()? + self.config.read_hedge_delay?)
+    }
+
+    /// On a leader: the newest round of heartbeats, and the last one for which no read waits any more.
+    #[must_use]
+    pub fn read_rounds(&self) -> Option<(u64, u64)> {
+        let rounds = self.leadership.as_ref()?.read_rounds();
+        Some((rounds.newest(), rounds.served()))
+    }
+
+    /// Sends heartbeats to these members, or to all. All waiting reads join this round.
+    pub(super) fn start_round(&mut self, only: Option<&[NodeId]>, out: &mut Vec<Effect>) {
         let commit = self.commit;
         let Some(leadership) = &mut self.leadership else { return };
         let round = leadership.begin_round(self.now, commit);
         let term = self.hard_state.term;
-        for (to, progress) in leadership.followers_mut() {
+        if only.is_none() {
+            leadership.fastest.on_asked_all(round);
+        }
+        for (to, progress) in
+            leadership.followers_mut().filter(|(to, _)| only.is_none_or(|only| only.contains(to)))
+        {
             let mut known = commit.min(progress.matched());
             bug!(COMMIT_BEYOND_MATCHED, known = commit);
             progress.on_commit_sent(known);
@@ -139,6 +170,7 @@ impl Raft {
     pub(super) fn on_heartbeat_reply(&mut self, from: NodeId, round: u64, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
         if leadership.on_round_confirmed(from, round, self.now) {
+            leadership.fastest.on_confirmed(from, round, self.config.id, self.log.configuration());
             self.confirm_rounds(out);
         }
     }

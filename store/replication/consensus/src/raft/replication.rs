@@ -12,6 +12,7 @@
 //! Source: Raft §5.3, §5.4.2, §8; dissertation §6.2 (check-quorum), §10.2.1.
 
 use super::Raft;
+use super::config::next_multiple;
 use super::coverage_points;
 use super::input::{Effect, Role};
 use super::leadership::Leadership;
@@ -174,6 +175,13 @@ impl Raft {
         let had_read_index = leadership.knows_commit(self.commit);
         self.commit_to(agreed, out);
         self.replicate_to_all(out);
+        if let Some(leadership) =
+            self.leadership.as_mut().filter(|_| self.config.defers_appends && agreed == self.log.last_index())
+        {
+            leadership.followers_mut().for_each(|(_, progress)| {
+                progress.on_all_committed(self.now, agreed, self.config.batching_delay);
+            });
+        }
         self.notify_commit(out);
         if !had_read_index {
             self.start_read_round_if_needed(out);
@@ -181,16 +189,33 @@ impl Raft {
         self.continue_change(out);
     }
 
-    /// Sends each member the new commit index, unless an `Append` just did. The clients of that member wait for it.
+    /// Sends each member the new commit index, unless an `Append` just did or may soon do that.
     fn notify_commit(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        for (to, progress) in leadership.followers_mut() {
+        let delay = self.config.batching_delay;
+        // A new configuration can end this leadership.
+        let may_wait = !delay.is_zero() && self.log.configuration_index() < self.commit;
+        let is_delayed =
+            may_wait && leadership.delay_commit_notice(self.commit, next_multiple(self.now + delay, delay));
+        self.send_commit_notices(!is_delayed, out);
+    }
+
+    /// Sends the commit index to the members that lack it: to all, or to those that read.
+    pub(super) fn send_commit_notices(&mut self, to_all: bool, out: &mut Vec<Effect>) {
+        let Some(leadership) = &mut self.leadership else { return };
+        for (to, progress) in
+            leadership.followers_mut().filter(|(_, progress)| to_all || progress.is_reading(self.now))
+        {
             let commit = self.commit.min(progress.matched());
             if progress.state() == ProgressState::Replicate && progress.on_commit_sent(commit) {
                 let body = Body::Heartbeat { commit, round: 0 };
                 out.push(Effect::Send { to, message: super::Message { term: self.hard_state.term, body } });
             }
         }
+    }
+
+    pub(super) fn deferral_deadline(&self) -> Option<Time> {
+        self.progress().filter_map(|(_, progress)| progress.deferred_until(self.log.last_index())).min()
     }
 
     pub(super) fn progress_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
@@ -202,6 +227,16 @@ impl Raft {
         self.check_transfer(out);
         self.check_disk_stall(out);
         self.hand_over_if_damaged(out);
+        if self.deferral_deadline().is_some_and(|due| due <= self.now) {
+            self.replicate_to_all(out);
+        }
+        if self.hedge_deadline().is_some_and(|due| due <= self.now) {
+            coverage_points::READ_HEDGED.reach();
+            self.start_round(None, out);
+        }
+        if self.leadership.as_mut().is_some_and(|leadership| leadership.take_commit_notice(self.now)) {
+            self.send_commit_notices(true, out);
+        }
         let Some(leadership) = &mut self.leadership else { return };
         if !leadership.take_heartbeat(self.now, self.config.until_next_heartbeat(self.now)) {
             return;
@@ -212,7 +247,7 @@ impl Raft {
             return self.become_follower(term);
         }
         self.forget_former_members();
-        self.start_round(out);
+        self.start_round(None, out);
         if self.leadership.as_ref().is_some_and(|leadership| leadership.is_retention_due(self.now)) {
             self.update_retention(out);
         }
@@ -314,6 +349,9 @@ pub(super) struct Sender<'a> {
 impl Sender<'_> {
     /// Sends as many entries as the window of the member allows.
     fn replicate(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
+        if progress.check_deferral(self.now) {
+            return coverage_points::APPEND_DEFERRED.reach();
+        }
         // Each iteration adds a message to the window or returns. So there are at most `max_inflight_appends`.
         while progress.may_send(self.config) {
             let is_probe = progress.state() == ProgressState::Probe;

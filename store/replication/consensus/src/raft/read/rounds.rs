@@ -74,6 +74,15 @@ impl ReadRounds {
         self.newest
     }
 
+    pub(in crate::raft) fn has_held(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// No read waits for this round or an earlier one.
+    pub(in crate::raft) fn served(&self) -> u64 {
+        self.open.front().map_or(self.newest, |round| round.number - 1)
+    }
+
     /// Whether reads wait for the confirmation of a round.
     pub(in crate::raft) fn are_open(&self) -> bool {
         !self.open.is_empty()

@@ -9,6 +9,7 @@ use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
 use crate::machine::redis::transactions::Participant;
+use crate::pace::Pace;
 use crate::redis_messages::{RedisRequest, RedisResponse, ToGroup};
 use quorate_redis_data::{
     Change, ENTRY_LEN_MAX_BYTES, Effect, ShardRequest, ShardResponse, TOGETHER, UnixMs,
@@ -41,6 +42,8 @@ const LAST_CHECK: Duration = Duration::from_secs(1);
 pub(super) struct Timers {
     /// When this node last proposed an entry. Each entry contains the time.
     proposed_at: Time,
+    /// How long its entries take to commit.
+    pub pace: Pace,
     /// When deadlines are checked next.
     pub sweep_at: Option<Time>,
 }
@@ -267,6 +270,7 @@ impl SpeculativeReplica {
             self.note_effects(count);
             self.timers.proposed_at = now;
             self.propose(term, &batch, entry, out);
+            self.timers.pace.on_begun(now, self.in_flight.newest());
             self.coordinator.on_proposed(self.in_flight.newest());
             self.pause_after(now, batch.kind, out);
             None

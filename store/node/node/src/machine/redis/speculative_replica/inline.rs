@@ -55,6 +55,8 @@ pub(super) struct OpenEntry {
     /// The size and the work of its requests.
     len_bytes: usize,
     steps: u64,
+    /// Whether it stays open while another entry is in flight. On a long link, it would wait for a round trip.
+    may_wait: bool,
 }
 
 impl OpenEntry {
@@ -177,7 +179,9 @@ impl SpeculativeReplica {
         self.take_lead(now, term);
         let batch = Batch::new(self.clock.now(now), term.0, self.dataset.savepoint(), Vec::new());
         self.dataset.begin_entry();
-        Some(Box::new(OpenEntry { batch, len_bytes: 0, steps: 0 }))
+        // The only voter commits when its log has synced, and the log takes no entry before that.
+        let may_wait = self.leadership.is_sole_in(term) || self.timers.pace.is_quick(now);
+        Some(Box::new(OpenEntry { batch, len_bytes: 0, steps: 0, may_wait }))
     }
 
     fn execute_in(&mut self, now: Time, request: &RedisRequest, batch: &mut Batch) -> Option<ShardResponse> {
@@ -281,11 +285,10 @@ impl SpeculativeReplica {
     /// As [`RedisMachine::has_open_work`](crate::RedisMachine::has_open_work).
     pub fn has_open_work(&self) -> bool {
         let is_due = |open: &OpenEntry| {
-            // The only voter commits when its log has synced, and the log takes no entry before that. The sweep closes
-            // the entry if the disk stalls.
-            let is_log_busy =
-                self.leadership.is_sole_in(Term(open.batch.epoch)) && !self.in_flight.is_empty();
-            !is_log_busy || self.timers.sweep_at.is_none()
+            // The entry in flight must commit first, and the requests until then can share the next one. The sweep
+            // closes it if that stalls.
+            let waits = open.may_wait && !self.in_flight.is_empty();
+            !waits || self.timers.sweep_at.is_none()
         };
         self.fresh_reads.needs_round || self.inline.open.as_deref().is_some_and(is_due)
     }

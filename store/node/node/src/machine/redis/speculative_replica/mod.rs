@@ -152,7 +152,7 @@ impl SpeculativeReplica {
             splitting: range::Splitting::default(),
             fence: fence::Fence::new(&keyspace, fence),
             durability: keyspace.durability,
-            kept_responses: KeptResponses::new(me, keyspace.replicas.is_some()),
+            kept_responses: KeptResponses::new(me, keyspace.is_placeable()),
             rng,
             supervisor: None,
             execution_times: Default::default(),
@@ -174,7 +174,7 @@ impl SpeculativeReplica {
         if self.range_end() != range_end {
             self.requeue_waiting();
         }
-        if keyspace.replicas.is_some() {
+        if keyspace.is_placeable() {
             self.kept_responses.keep_all();
         }
         self.follow_gate(keyspace);
@@ -347,6 +347,7 @@ impl SpeculativeReplica {
         match self.in_flight.commit(sequence) {
             Committed::Own => {
                 self.kept_responses.note_own();
+                self.timers.pace.on_done(now, self.in_flight.committed());
                 let kept = self.in_flight.oldest_savepoint().unwrap_or_else(|| self.dataset.savepoint());
                 self.dataset.forget(kept);
                 self.written.forget(self.in_flight.committed());
