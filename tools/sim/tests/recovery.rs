@@ -65,7 +65,8 @@ pub const CASES: [Case; 9] = [
 fn recovers(bug: Option<Bug>) -> bool {
     let mut scenario = cluster(7, 5, &[], bug);
     scenario.settings.repair_after_ms = 0;
-    scenario.settings.lost_nodes = vec![2, 3, 4];
+    // Three of the five voters of the default keyspace remain.
+    scenario.settings.lost_nodes = vec![2, 3, 6];
     scenario.redis.as_mut().unwrap().shards = Some(8);
     scenario.leaderless.clear();
     let kind = FaultKind::Isolate { target: Target::Node(7), direction: Direction::Both };

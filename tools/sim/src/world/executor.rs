@@ -133,7 +133,7 @@ impl World {
         let mut effects = Vec::new();
         node.step(local, input, &mut effects);
         // Sometimes more inputs join the batch, until the tick that is due then.
-        let has_flushed = self.counts.steps % 4 > 0 && node.flush(local, &mut effects);
+        let has_flushed = !self.counts.steps.is_multiple_of(4) && node.flush(local, &mut effects);
         let stepped = stepped.filter(|_| !has_flushed);
         node.check_invariants(stepped);
         self.count_step();
