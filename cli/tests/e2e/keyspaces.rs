@@ -157,18 +157,21 @@ fn a_keyspace_with_data_gets_replicas_and_splits() {
     let cluster = &Cluster::start(&launcher());
     let pairs: Vec<String> = (0..100).map(|key| format!("key{key} {key}")).collect();
     expect(cluster, 0, 0, &format!("MSET {}", pairs.join(" ")), "OK");
-    for board in ["plain", "{tagged}", "spread SHARDS 4"] {
+    for board in ["plain", "half{", "{tagged}", "spread SHARDS 4"] {
         expect(cluster, 0, 2, &format!("LB.CREATE {board}"), "OK");
     }
     check(cluster, "split default", 1, "only linearizable keyspaces with Redis data");
     check(cluster, "split redis", 1, "--replicas 3");
-    check(cluster, "alter redis --replicas 3", 1, "leaderboard \"plain\" in database 2");
-    expect(cluster, 0, 2, "LB.DROP plain", "Integer");
+    check(cluster, "alter redis --replicas 3", 1, "leaderboard \"half{\" in database 2");
+    expect(cluster, 0, 2, "RENAME half{ whole", "OK");
+    expect(cluster, 0, 2, "LB.ADD plain 5 ann", "5");
     check(cluster, "alter redis --replicas 3 --split-bytes 1kb", 1, "at least");
-    check(cluster, "alter redis --replicas 3", 0, "BLPOP");
+    check(cluster, "alter redis --replicas 3", 0, "16 MiB");
     check(cluster, "split redis", 0, "split shard 0 into 0 and 128");
     check(cluster, "split redis --shard 1", 1, "has no shard 1");
     check(cluster, "split redis --shard 128", 0, "has 3 shards");
+    expect(cluster, 0, 2, "RENAME plain other", "OK");
+    expect(cluster, 0, 2, "LB.TOP other 1", "ann");
     for _ in 0..2 {
         check(cluster, "split redis --to 5", 0, "has 5 shards");
     }

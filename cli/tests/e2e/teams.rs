@@ -200,15 +200,15 @@ fn copy_redis_data(cluster: &Cluster) {
         "SADD s x y",
         "ZADD z 1.5 m",
         "SET t 1 EX 99999",
-        "LB.CREATE b",
+        "LB.CREATE b{",
         "LB.CREATE {b}",
         "LB.ADD {b} 5 ann",
     ] {
         assert!(!shop.reply(line).is_error(), "{line}");
     }
     let sharded = "keyspace alter carts --level linearizable --shards 4 --yes";
-    check(cluster, "root", sharded, false, "a leaderboard in a sharded keyspace needs SHARDS");
-    shop.check("LB.DROP b", "");
+    check(cluster, "root", sharded, false, "a leaderboard in a sharded keyspace can have braces");
+    shop.check("LB.DROP b{", "");
     let is_done = AtomicBool::new(false);
     let count = |mut redis: Redis| {
         let mut done = 0;

@@ -111,6 +111,7 @@ fn of_auth(change: &AuthCommand) -> Vec<String> {
         AuthCommand::Enable { .. } | AuthCommand::Disable => Vec::new(),
         AuthCommand::UserAdd { name, .. }
         | AuthCommand::UserDelete { name }
+        | AuthCommand::UserSetAcl { name, .. }
         | AuthCommand::UserChangePassword { name, .. } => vec![named("user", name)],
         AuthCommand::UserSetHomes { name, homes } => {
             [named("user", name)].into_iter().chain(homes.iter().map(|home| named("home", home))).collect()

@@ -296,7 +296,7 @@ impl Principal {
     ) -> Result<Principal, Status> {
         let Claim { user: name, address, .. } = claim;
         let user = auth.user(name);
-        let hash = user.and_then(|user| user.password_hash.clone());
+        let hash = user.filter(|user| !user.is_disabled()).and_then(|user| user.password_hash.clone());
         let proof = match passwords.matches(claim, password, hash, timeout).await? {
             true => Proof::Password(Identity::of(auth, name)),
             false => Proof::WrongPassword(user.map(|_| name.to_owned())),

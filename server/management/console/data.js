@@ -353,7 +353,7 @@ async function openRedis(key) {
   const content = `a ${kind.name} with ${counted(size, kind.unit)}`;
   const info = `A${content.slice(1)}, in database ${key.database}. ${ttl < 0 ? "It does not expire" : `It expires ${expiry(ttl)}`}.`;
   const rows = type === "string" ? [] : rowsOf(type, found);
-  const scores = type === "hash" && rows.some(([field]) => field === "leaderboard") ? await scoresOf(key) : "";
+  const scores = type === "hash" && rows.some(([field]) => field.endsWith("quorate:leaderboard")) ? await scoresOf(key) : "";
   const remove = deleteButton(key, content + scores + (whole ? "" : SIZE_ONLY), () => redisIf(key, compare, ["DEL", name]));
   if (type === "string") {
     const { nodes, read, isWhole } = editor(bytesOf(found));

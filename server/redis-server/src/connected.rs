@@ -83,6 +83,8 @@ pub(crate) struct ClientInfo {
     pub(crate) watched: usize,
     /// Whether its command waits for the end of `CLIENT PAUSE`.
     pub(crate) is_paused: bool,
+    /// `CLIENT NO-TOUCH`.
+    pub(crate) leaves_untouched: bool,
     /// Whether its command is blocked.
     pub(crate) is_waiting: bool,
     /// Whether the blocked command gets an error when it is unblocked.
@@ -151,6 +153,7 @@ impl Connected {
             is_caching: false,
             watched: 0,
             is_paused: false,
+            leaves_untouched: false,
             is_waiting: false,
             fails_on_unblock: false,
             mailbox: None,

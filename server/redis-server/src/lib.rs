@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod accounts;
+mod acl;
 mod busy_time;
 mod client_memory;
 mod clients;
@@ -44,6 +45,7 @@ mod visible_topics;
 mod wire;
 
 pub use accounts::{AccountUsage, Accounts, Charge, Holder, Owner, PortKind};
+pub use acl::Acl;
 pub use commands::sentinel::{MASTER_NAME, sentinel_master};
 pub use config::Config;
 pub use failure::CommandFailure;

@@ -67,6 +67,8 @@ pub(crate) enum Step {
     Monitor,
     Track,
     Keyspace,
+    Users,
+    Categories,
 }
 
 /// The implementation of a command.
@@ -122,6 +124,7 @@ impl ServerCommand {
     /// Whether it reads or changes the state of other clients.
     pub(crate) fn is_administration(&self) -> bool {
         ["client|pause", "client|unpause", "config|resetstat", "config|set", "monitor"].contains(&self.name)
+            || matches!(self.run, Run::Step(Step::Users))
     }
 
     /// Whether it is only for clients of a Redis Cluster.

@@ -73,6 +73,8 @@ pub(crate) struct ConnectionState {
     pub(crate) is_replica: bool,
     /// Whether it accepts a dump file whose length is not known at its start.
     pub(crate) reads_marked_dumps: bool,
+    /// Whether its dump file has only the functions.
+    pub(crate) dumps_only_functions: bool,
     /// Whether the connection ends after all replies.
     pub(crate) is_closing: bool,
 }
@@ -97,6 +99,7 @@ impl ConnectionState {
             tracking: None,
             is_replica: false,
             reads_marked_dumps: false,
+            dumps_only_functions: false,
             is_closing: false,
         }
     }
@@ -149,6 +152,7 @@ impl ConnectionState {
         self.speak(Protocol::default());
         self.wanted = ReplyMode::All;
         self.touches = true;
+        self.connected().seen().leaves_untouched = false;
         self.reads_here = false;
         self.is_forwarded = false;
         self.subscribed = [0; 3];

@@ -146,6 +146,17 @@ pub trait Session: Send + 'static {
     /// The reason, if not.
     fn permit(&self, command: &Command) -> Result<(), CommandFailure>;
 
+    /// Whether the rules of the user permit a connection or server command.
+    fn may_run(&self, _database: u16, _name: &str) -> bool {
+        true
+    }
+
+    /// Executes `SETUSER`, `GETUSER`, `DELUSER`, `LIST` or `USERS` of `ACL` for an administrator. The arguments begin
+    /// with that name.
+    fn manage_users(&mut self, _database: u16, _arguments: &[Bytes]) -> impl Future<Output = Reply> + Send {
+        async { Reply::error("ERR this store has no users") }
+    }
+
     /// Whether the client may change server settings, and see and close the connections of other users.
     fn may_administer(&self) -> bool;
 
@@ -187,6 +198,11 @@ pub trait Session: Send + 'static {
 
     /// Whether the user may receive the messages of a topic.
     fn may_subscribe(&self, topic: &Topic) -> bool;
+
+    /// Whether the user may learn of the changes of all keys with this prefix.
+    fn may_track(&self, _keyspace: GroupId, _prefix: &[u8]) -> bool {
+        self.may_administer()
+    }
 
     /// Whether the user may send this message.
     fn may_publish(&self, message: &Message) -> bool;
@@ -289,6 +305,8 @@ pub enum AuthFailure {
     Wrong,
     /// Access control is disabled, and the default user has no password.
     NotRequired,
+    /// The user exists, but access control is disabled.
+    NotEnabled,
     /// It could not be checked.
     CommandFailure(CommandFailure),
 }

@@ -26,9 +26,15 @@ const fn row(name: &'static str, arity: i8, flags: u16, run: Run) -> ServerComma
 const USUAL: u16 = NOSCRIPT | LOADING | STALE;
 
 #[rustfmt::skip]
-static COMMANDS: [ServerCommand; 114] = [
+static COMMANDS: [ServerCommand; 120] = [
     row("acl", -2, 0, Run::Container),
+    row("acl|cat", -2, USUAL, Run::Step(Step::Categories)),
+    row("acl|deluser", -3, ADMIN | USUAL, Run::Step(Step::Users)),
+    row("acl|getuser", 3, ADMIN | USUAL, Run::Step(Step::Users)),
     row("acl|help", 2, LOADING | STALE, Run::Listed(command::help)),
+    row("acl|list", 2, ADMIN | USUAL, Run::Step(Step::Users)),
+    row("acl|setuser", -3, ADMIN | USUAL, Run::Step(Step::Users)),
+    row("acl|users", 2, ADMIN | USUAL, Run::Step(Step::Users)),
     row("acl|whoami", 2, USUAL, Run::Here(server::whoami)),
     row("asking", 1, FAST, Run::Here(cluster::asking)),
     row("auth", -2, USUAL | FAST | NO_AUTH | ALLOW_BUSY, Run::Step(Step::Auth)),

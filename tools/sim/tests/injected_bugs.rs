@@ -256,6 +256,7 @@ const HUNTS: &[Hunt] = &[
     cross_shard(bugs::READ_ONCE, 200),
     cross_shard(bugs::CHANGES_UNWATCHED, 400),
     cross_shard(bugs::UNDECLARED_UNWATCHED, 800),
+    cross_shard(bugs::GUESS_COUNTS, 200),
     cross_shard(bugs::FLUSH_UNLOCKED, 200),
     cross_shard(bugs::LOCKS_NOT_LOADED, 100),
     cross_shard(bugs::DECISIONS_NOT_LOADED, 100),
@@ -365,14 +366,15 @@ const STAGED: [Bug; 5] = [
     bugs::MEMORY_UNRECORDED,
 ];
 /// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
-/// Three by `quorate-crdt`, because simulated runs are too short to read many rows. The next one by
+/// Four by `quorate-crdt`, because simulated runs are too short to read many rows. The next one by
 /// `quorate-redis-data`, four by `quorate-node`, two by `quorate-consensus`, then by `quorate-leaderless`, and from
 /// `LateResponseSaved` on by the services.
-const ELSEWHERE: [Bug; 30] = [
+const ELSEWHERE: [Bug; 31] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
     bugs::LATE_WRITE_UNREAD,
     bugs::RELEASED_IS_OLDER,
+    bugs::EXPIRY_DELETES_UNSEEN,
     bugs::RELEASED_BEFORE_SAVED,
     bugs::LOCKED_KEY_EXPIRES,
     bugs::WATCH_OUTLIVES_LEADER,

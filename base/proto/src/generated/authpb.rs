@@ -19,6 +19,9 @@ pub struct User {
     /// not in etcd: the keyspaces of a tenant
     #[prost(string, repeated, tag = "100")]
     pub homes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// not in etcd: rules for Redis data
+    #[prost(string, tag = "101")]
+    pub acl: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Permission {

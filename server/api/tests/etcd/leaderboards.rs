@@ -280,7 +280,7 @@ async fn a_leaderboard_with_shards_replies_like_others() {
         matches!(&response, Response::Replies(replies) if replies.iter().all(is_refusal)),
         "{response:?}"
     );
-    let refused = send_in(&mut session, 3, "LB.CREATE far TIES time").await;
+    let refused = send_in(&mut session, 3, "LB.CREATE far} TIES time").await;
     assert!(matches!(&refused, Reply::Error(text) if text.ends_with(b"call it '{far}'")), "{refused:?}");
     assert_eq!(send_in(&mut session, 3, "LB.CREATE {one}").await, Reply::OK);
     assert_eq!(send_in(&mut session, 3, "ZADD {one} 5 ann").await, Reply::Integer(1));

@@ -80,7 +80,8 @@ impl Principal {
     /// Its user, if access control is enabled and the credentials still count.
     pub(crate) fn user<'a>(&self, auth: &'a Auth) -> Option<&'a User> {
         let identity = self.identity().filter(|_| auth.is_enabled())?;
-        auth.user(&identity.name).filter(|user| identity.since.is_none_or(|since| since == user.since))
+        auth.user(&identity.name)
+            .filter(|user| !user.is_disabled() && identity.since.is_none_or(|since| since == user.since))
     }
 
     /// The same client, for whom an unconfirmed login counts.

@@ -136,8 +136,10 @@ impl Inner {
     }
 }
 
+/// Only a leader evicts further keys when the node is full.
 fn evicts(keyspace: &Keyspace) -> bool {
-    keyspace.declaration().eviction().is_some_and(|eviction| eviction.policy.evicts())
+    keyspace.level().has_leader()
+        && keyspace.declaration().eviction().is_some_and(|eviction| eviction.policy.evicts())
 }
 
 /// The shards that clients see. A keyspace without leaders looks like one shard, because every node accepts all keys.

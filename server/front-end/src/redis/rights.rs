@@ -7,7 +7,7 @@ use crate::access::Principal;
 use quorate_driver::Keyspace;
 use quorate_kv::{Auth, User};
 use quorate_redis_data::{Command, Denial, Rights};
-use quorate_redis_server::{CommandFailure, Homes, Login};
+use quorate_redis_server::{Acl, CommandFailure, Homes, Login};
 use quorate_types::RequestFailure;
 use std::borrow::Cow;
 use std::sync::OnceLock;
@@ -96,7 +96,14 @@ impl Access {
         let auth = self.auth();
         match (databases.keyspaces.get(index), self.principal.user(&auth)) {
             (Some(_), _) if self.is_service => Rights::all(),
-            (Some(keyspace), Some(user)) => Rights::new(auth.spans(user, databases.scope(keyspace))),
+            (keyspace, Some(user)) => {
+                let scope = keyspace.map(|keyspace| databases.scope(keyspace));
+                let mut rights = scope.map(|scope| Rights::new(auth.spans(user, scope))).unwrap_or_default();
+                if !user.acl.is_empty() {
+                    Acl::of(&user.acl).apply_to(&mut rights, scope.is_some_and(|scope| user.has_home(scope)));
+                }
+                rights
+            }
             _ => Rights::default(),
         }
     }

@@ -17,17 +17,16 @@ use std::time::Duration;
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The limits of a linearizable keyspace with shards.
-pub const LIMITS_OF_SHARDS: [&str; 4] = [
-    "the keys of a blocking command such as BLPOP need the same {tag}",
-    "SORT cannot read other keys with BY or GET",
+pub const LIMITS_OF_SHARDS: [&str; 3] = [
+    "commands that combine whole values, such as RENAME and ZUNIONSTORE, need the same {tag} in keys above 16 MiB",
     "scripts cannot use commands for all keys, such as KEYS, DBSIZE and FLUSHDB",
     "a new leaderboard spans shards, unless its name has a {tag}",
 ];
 const LIMITS_WITHOUT_LEADER: [&str; 5] = [
     "all commands that change lists or streams, and all blocking commands",
-    "scripts and functions: EVAL, EVALSHA, FCALL",
-    "conditions, and so locks: WATCH, SET NX, SETNX, GETDEL, EXPIRE NX",
-    "writes that depend on what is there: APPEND, SETBIT, PFADD, RENAME, SPOP, ZPOPMIN, ZUNIONSTORE and others",
+    "functions, scripts that write, and WATCH",
+    "without local_conditions: conditions, and so locks, such as SET NX, GETDEL and EXPIRE NX",
+    "without local_conditions: writes that depend on what is there, such as APPEND, RENAME, SPOP and ZUNIONSTORE",
     "times to live of fields, and CL.THROTTLE",
 ];
 const LIMIT_OF_SHARDS_WITHOUT_LEADER: &str =

@@ -55,12 +55,9 @@ const FAMILIES: [Family; 13] = [
         "Keys that were missing for reads on this member.",
         |status| status.lookups.misses,
     ),
-    (
-        "quorate_redis_evicted_keys_total",
-        "counter",
-        "Keys that this member has evicted as the leader.",
-        |status| status.evicted,
-    ),
+    ("quorate_redis_evicted_keys_total", "counter", "Keys that this member has evicted.", |status| {
+        status.evicted
+    }),
     ("quorate_redis_data_memory_bytes", "gauge", "About how much memory the data needs.", |status| {
         status.memory_bytes
     }),

@@ -118,8 +118,10 @@ fn line(connected: &Arc<Connected>) -> String {
         (true, _) => "b",
         (false, Some(_)) => "x",
         (false, None) if seen.subscribed != [0; 3] => "P",
+        (false, None) if seen.leaves_untouched => "",
         (false, None) => "N",
     };
+    let flags = [flags, if seen.leaves_untouched { "T" } else { "" }].concat();
     let queued = seen.queued.map_or(-1, |queued| i64::try_from(queued).unwrap_or(i64::MAX));
     let protocol = if seen.protocol == Protocol::Resp3 { 3 } else { 2 };
     let [channels, patterns, shard_channels] = seen.subscribed;
@@ -248,6 +250,7 @@ pub(crate) fn no_touch(state: &mut ConnectionState, arguments: &[Bytes]) -> Repl
         return syntax_error();
     }
     state.touches = is(&arguments[2], "off");
+    state.connected().seen().leaves_untouched = !state.touches;
     Reply::OK
 }
 

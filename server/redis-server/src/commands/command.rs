@@ -9,7 +9,7 @@ use quorate_resp::Reply;
 /// How many commands one request can name. There are fewer.
 const NAMES_MAX: usize = 512;
 /// Categories in Redis' order.
-const CATEGORIES: [&str; 21] = [
+pub(crate) const CATEGORIES: [&str; 21] = [
     "keyspace",
     "read",
     "write",
@@ -211,4 +211,30 @@ pub(crate) fn respond(own: &'static [ServerCommand], arguments: &[Bytes]) -> Rep
 
 pub(crate) fn help(own: &'static [ServerCommand], arguments: &[Bytes]) -> Reply {
     CommandTables(own).help(&String::from_utf8_lossy(&arguments[0]))
+}
+
+/// The subcommands of data commands, which no table has, with their categories besides `slow`.
+const DATA_SUBCOMMANDS: [(&str, &str, &str); 8] = [
+    ("function", "delete flush load restore", "write scripting"),
+    ("function", "dump help kill list stats", "scripting"),
+    ("memory", "doctor help malloc-stats purge stats usage", "read"),
+    ("object", "encoding freq help idletime refcount", "keyspace read"),
+    ("script", "exists flush help kill load show", "scripting"),
+    ("xgroup", "create createconsumer delconsumer destroy setid", "write stream"),
+    ("xgroup", "help", "stream"),
+    ("xinfo", "consumers groups help stream", "read stream"),
+];
+
+/// All commands and subcommands, with their categories.
+pub(crate) fn categorized(own: &'static [ServerCommand]) -> Vec<(String, Vec<&'static str>)> {
+    let mut all: Vec<_> =
+        CommandTables(own).all().map(|row| (row.name.to_owned(), row.categories().collect())).collect();
+    for (container, names, categories) in DATA_SUBCOMMANDS {
+        all.extend(
+            names
+                .split(' ')
+                .map(|name| (format!("{container}|{name}"), categories.split(' ').chain(["slow"]).collect())),
+        );
+    }
+    all
 }

@@ -71,6 +71,8 @@ pub(crate) fn latencies(state: &mut ConnectionState, arguments: &[Bytes]) -> Rep
 pub(crate) fn replconf(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
     let (pairs, []) = arguments[1..].as_chunks::<2>() else { return super::syntax_error() };
     state.is_replica |= pairs.iter().any(|[name, _]| super::is(name, "listening-port"));
+    state.dumps_only_functions |=
+        pairs.iter().any(|[name, value]| super::is(name, "rdb-filter-only") && super::is(value, "functions"));
     state.reads_marked_dumps |=
         pairs.iter().any(|[name, value]| super::is(name, "capa") && super::is(value, "eof"));
     Reply::OK

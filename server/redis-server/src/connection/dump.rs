@@ -5,7 +5,9 @@
 
 use super::Connection;
 use crate::store::{DumpFile, Store};
+use quorate_redis_data::rdb;
 use quorate_resp::Reply;
+use quorate_types::Bytes;
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::time::Duration;
@@ -28,6 +30,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         if self.state.is_replica {
             return Some(Reply::error(NO_REPLICAS));
+        }
+        if self.state.dumps_only_functions {
+            let Some(libraries) = self.libraries(self.state.database).await else {
+                return Some(Reply::error("ERR the functions cannot be read: see FUNCTION LIST"));
+            };
+            return self
+                .send_measured(functions_file(libraries.keys()).expect("it is written to memory"))
+                .await;
         }
         let download = self.state.connected().holder.begin_download();
         if download.is_none() && self.state.is_tenant {
@@ -53,6 +63,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if let Err(refusal) = outcome(dump).await {
             return Some(refusal);
         }
+        self.send_measured(content).await
+    }
+
+    async fn send_measured(&mut self, content: Vec<u8>) -> Option<Reply> {
         self.wire.output.extend(format!("${}\r\n", content.len()).into_bytes());
         let sent = self.send_chunk(content).await;
         self.end_dump(sent)
@@ -88,4 +102,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
 async fn outcome(dump: DumpFile) -> Result<(), Reply> {
     dump.writing.await.unwrap_or_else(|_| Err(Reply::error("ERR the snapshot failed on this member")))
+}
+
+fn functions_file<'a>(mut codes: impl Iterator<Item = &'a Bytes>) -> io::Result<Vec<u8>> {
+    let mut writer = rdb::Writer::new(Vec::new(), "quorate", env!("CARGO_PKG_VERSION"))?;
+    codes.try_for_each(|code| writer.function(code))?;
+    Ok(writer.finish()?.0)
 }

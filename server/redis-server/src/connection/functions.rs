@@ -45,7 +45,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     }
 
     /// The names of the libraries, by their code.
-    async fn libraries(&mut self, database: u16) -> Option<BTreeMap<Bytes, Bytes>> {
+    pub(super) async fn libraries(&mut self, database: u16) -> Option<BTreeMap<Bytes, Bytes>> {
         let list = Command::parse(["FUNCTION", "LIST", "WITHCODE"].map(Bytes::from).into(), database).ok()?;
         let Ok(Response::Replies(replies)) = self.session.execute(Request::Commands(vec![list])).await else {
             return None;

@@ -61,6 +61,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Err(AuthFailure::Wrong | AuthFailure::NotRequired) => {
                 return Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."));
             }
+            Err(AuthFailure::NotEnabled) => {
+                return Err(Reply::error(
+                    "WRONGPASS access control is disabled, so no user can log in: run `quorate user enable`",
+                ));
+            }
             Err(AuthFailure::CommandFailure(failure)) => return Err(failure.reply()),
         }
         self.begin_session();

@@ -306,6 +306,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.session.audit(command.name, self.state.database, &[], Some(&unauthenticated()));
             return self.refuse_own(&request[0], &unauthenticated()).await;
         }
+        if !command.is_allowed_before_auth() && !self.session.may_run(self.state.database, command.name) {
+            let refusal = CommandFailure::CommandNotPermitted { command: command.name }.reply();
+            self.session.audit(command.name, self.state.database, &[], Some(&refusal));
+            return self.refuse_own(&request[0], &refusal).await;
+        }
         if let Some(refusal) = self.only_for_others(command.name) {
             return self.refuse(&refusal).await;
         }
@@ -428,6 +433,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Step::Auth => self.auth(arguments).await,
             Step::Hello => self.hello(arguments).await,
             Step::Keyspace => self.enter(&arguments[1]).await,
+            Step::Users => self.session.manage_users(self.state.database, &arguments[1..]).await,
+            Step::Categories => crate::acl::categories(arguments),
             Step::Reset => self.reset(),
             Step::Multi => self.multi(),
             Step::Exec { is_strict } => return self.exec(is_strict).await,

@@ -48,11 +48,6 @@ fn memory_bytes(topic: &Topic) -> usize {
     1024 + 3 * topic.name.len()
 }
 
-/// The topic that needs the same permission as the names of all keys with this prefix.
-pub(super) fn keys_with(keyspace: GroupId, prefix: &[u8]) -> Topic {
-    Topic { keyspace, kind: Kind::Pattern, name: [b"__keyspace@0__:", prefix, b"*"].concat().into() }
-}
-
 /// Returns when the client closes the connection, and sends published messages until then.
 pub(super) async fn ended<S: Store, T: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<T>,
@@ -110,10 +105,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if subscriptions.rules != rules {
             let may_monitor = !self.state.is_monitor || self.session.may_administer();
             let may_track = self.state.tracking.iter().all(|tracking| {
-                tracking
-                    .prefixes
-                    .iter()
-                    .all(|prefix| self.session.may_subscribe(&keys_with(tracking.keyspace, prefix)))
+                tracking.prefixes.iter().all(|prefix| self.session.may_track(tracking.keyspace, prefix))
             });
             if !may_monitor
                 || !may_track

@@ -8,7 +8,6 @@
 //! permissions change, the node forgets all tracked keys, and invalidates the caches of all clients.
 
 use super::Connection;
-use super::subscriptions::keys_with;
 use crate::commands::{is, syntax_error};
 use crate::failure::CommandFailure;
 use crate::state::{TrackingMode, TrackingOptions};
@@ -125,8 +124,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if !prefixes.is_empty() && !self.store.reports_changes(self.state.database) {
             return Err(Reply::error("ERR BCAST needs a linearizable or sequential keyspace"));
         }
-        let is_permitted =
-            prefixes.iter().all(|prefix| self.session.may_subscribe(&keys_with(*keyspace, prefix)));
+        let is_permitted = prefixes.iter().all(|prefix| self.session.may_track(*keyspace, prefix));
         if is_permitted { Ok(()) } else { Err(CommandFailure::KeyNotPermitted.reply()) }
     }
 

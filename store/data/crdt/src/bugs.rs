@@ -1,6 +1,7 @@
 //! The known bugs of this crate, which tests [inject](mod@quorate_types::bug) to prove that they find them.
 
 quorate_types::bugs! {
+    EXPIRY_DELETES_UNSEEN, "expiry-deletes-unseen", "A replica that finds a key expired also deletes writes that it has not seen.";
     TIE_BY_ARRIVAL, "tie-by-arrival", "Of two writes with one time, the one that arrives last wins.";
     CLEAR_ENDS_NEWER, "clear-ends-newer", "Deleting a key deletes what was written to it later, too.";
     SHARE_ADDED_TWICE, "share-added-twice", "A replica's share of a counter is added to what was known of it.";

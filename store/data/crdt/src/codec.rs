@@ -4,12 +4,14 @@
 //! body      =  version u8 = 1 | delta*
 //! delta     =  1 | database | stamp                                        flushed
 //!              2 | key | stamp for each type                               deleted
-//!              3 | key | type u8 | part | stamp | value | count, share*    register
+//!              3 | key | type u8 | part | stamp | value | removed | count, share*   register
 //! key       =  0: same as in the last delta         database + 1 | name
 //! part      =  0: expiry                            1 | name of the element
 //! stamp     =  0: never     1 | position, in this update      2 | time | node | incarnation | sequence | position
 //! value     =  0: absent    1 | bytes    2: member    3 | score    4 | ms since 1970
-//! share     =  stamp of the first increment | stamp of the last one | 0: sum  1: max  2: min | value
+//! share     =  first stamp | last stamp | 0: sum  1: max  2: min  3: union  4: bits | value | removal
+//! removed   =  a stamp, only if the value is absent
+//! removal   =  0: none      stamp | last stamp that it has seen | value
 //! ```
 //!
 //! A string that [replaces its key](Register::replaces_key) is a register, followed by what it deletes.
@@ -18,7 +20,7 @@
 //! the end of whole numbers then take no space.
 
 use crate::delta::{Delta, DeltaId, Key, Kind, Part, RegisterId};
-use crate::register::{Register, ReplicaIncrements};
+use crate::register::{Register, Removal, ReplicaIncrements};
 use crate::stamp::Stamp;
 use crate::value::{Combine, Value};
 use quorate_types::Bytes;
@@ -67,12 +69,20 @@ impl Encoder {
                 put_part(&mut self.out, id);
                 self.put_stamp(register.written);
                 put_value(&mut self.out, &register.value);
+                if register.value == Value::Absent {
+                    self.put_stamp(register.removed);
+                }
                 self.out.put_varint(register.shares.len() as u64);
                 for share in &register.shares {
                     self.put_stamp(share.since);
                     self.put_stamp(share.last);
                     self.out.put_u8(share.combine as u8);
                     put_value(&mut self.out, &share.amount);
+                    self.put_stamp(share.removal.as_ref().map_or(Stamp::NEVER, |removal| removal.at));
+                    if let Some(removal) = &share.removal {
+                        self.put_stamp(removal.upto);
+                        put_value(&mut self.out, &removal.amount);
+                    }
                 }
                 if register.replaces_key {
                     let upto = [register.deletes_upto(); Kind::ALL.len()];
@@ -249,7 +259,8 @@ impl Decoder {
                 let id = self.register_id()?;
                 let written = self.stamp()?;
                 let value = self.value(&id)?;
-                let mut register = Register { written, value, ..Register::default() };
+                let removed = if value == Value::Absent { self.stamp()? } else { Stamp::NEVER };
+                let mut register = Register { written, value, removed, ..Register::default() };
                 for _ in 0..self.input.count()? {
                     register.shares.push(self.share(&id)?);
                 }
@@ -269,9 +280,18 @@ impl Decoder {
             0 => Combine::Sum,
             1 => Combine::Max,
             2 => Combine::Min,
+            3 if id.is_string() => Combine::Union,
+            4 if id.is_string() => Combine::Bits,
             _ => return Err(DecodeError::Invalid { field: "share" }),
         };
-        Ok(ReplicaIncrements { since, last, combine, amount: self.value(id)? })
+        let amount = self.value(id)?;
+        let at = self.stamp()?;
+        let removal = if at == Stamp::NEVER {
+            None
+        } else {
+            Some(Box::new(Removal { at, upto: self.stamp()?, amount: self.value(id)? }))
+        };
+        Ok(ReplicaIncrements { since, last, combine, amount, removal })
     }
 
     fn key(&mut self) -> Result<Key, DecodeError> {
@@ -346,6 +366,7 @@ mod tests {
             register: Register { written: now.next(), value, ..Register::default() },
         };
         let share = ReplicaIncrements {
+            removal: None,
             since: earlier,
             last: now,
             combine: Combine::Max,
@@ -366,6 +387,7 @@ mod tests {
             Delta::Register {
                 id: RegisterId::element(key("d"), Kind::String, b""),
                 register: Register {
+                    removed: Stamp::NEVER,
                     written: now.next(),
                     value: Value::Bytes(b"1"[..].into()),
                     replaces_key: true,

@@ -1,26 +1,28 @@
 //! One replica: it evaluates commands, and merges the updates of others.
 
 use crate::codec;
-use crate::delta::{Delta, RegisterId};
+use crate::delta::{Delta, Key, RegisterId};
 use crate::registers::Registers;
 use crate::rows::{self, STATE};
+use crate::scripts::Scripts;
 use crate::show;
 use crate::stamp::Stamp;
-use crate::supported::refusal;
+use crate::supported::{Terms, conflict, refusal};
 use crate::update_builder::{Update, UpdateBuilder};
 use crate::update_size::{UPDATE_LEN_MAX_BYTES, removal_by_name, update_len_bytes};
 use crate::value::{Combine, Value};
-use crate::write::{Write, Writer, increment};
+use crate::write::{Write, Writer, increment, rewritten};
 use quorate_redis_data::pubsub::{Message, SubscriberInterest};
 use quorate_redis_data::{
-    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Expiry, Lookups, MemoryMeter,
-    Outcome, RequestLimit, ResourceLimit, UnixMs, errors,
+    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Eviction, Expiry, Group, Lookups,
+    MemoryMeter, Outcome, RequestLimit, ResourceLimit, UnixMs, errors,
 };
 use quorate_redis_data::{HashSeed, transfer};
 use quorate_resp::Reply;
 use quorate_table::{Batch, Direction, Read, TableError};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, Dot, HybridClock, Rng, StateHash, Timestamp, VersionVector, bug};
+use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -30,6 +32,15 @@ const SHORT_LEN_BYTES: usize = 64 << 10;
 const ARGUMENT_BYTES: usize = 400;
 /// How much deletes may add beyond a quota.
 const TOMBSTONES_MAX_BYTES: u64 = 16 << 20;
+/// The same in a cache, where most writes evict a key.
+const CACHE_TOMBSTONES_MAX_BYTES: u64 = 256 << 20;
+/// The maximum number of keys that one update evicts, and the size at which it ends that.
+const EVICTED_MAX: usize = 4_096;
+const EVICTING_LEN_MAX_BYTES: usize = 4 << 20;
+/// The maximum size of a value that one command writes again as a whole.
+const REWRITTEN_MAX_BYTES: usize = 2 << 20;
+const TOO_MUCH: &str = "ERR nothing was done: a keyspace without a leader cannot rewrite so much at once (2 MiB): \
+                        use smaller values (docs/reference/limits.md)";
 const TOO_MANY_TOMBSTONES: &str = "OOM nothing was done: the quota is used up by deletes that not all replicas have yet. \
                                    Try again when all nodes respond, or raise quota_bytes";
 
@@ -88,16 +99,32 @@ pub struct MergedData {
     clock: HybridClock,
     /// Notifications of commands, whose evaluation in the dataset was undone.
     published: Vec<Message>,
-    /// The declared consistency level, for error messages.
-    level: &'static str,
+    terms: Terms,
+    scripts: Scripts,
+    /// The number of keys that this replica has evicted.
+    evicted: u64,
+    /// Evicted keys that keep their time to live until the eviction is stable, because a concurrent write would need
+    /// it. After a restart, it stays until it is over.
+    expiring: VecDeque<(Stamp, Key)>,
     /// The size up to which clients of this replica can add data.
     quota_bytes: Option<u64>,
 }
 
 impl MergedData {
-    /// The keyspace has another level now.
-    pub fn set_level(&mut self, level: &'static str) {
-        self.level = level;
+    /// The keyspace has another declaration now.
+    pub fn set_terms(&mut self, terms: Terms) {
+        self.terms = terms;
+    }
+
+    #[must_use]
+    pub fn terms(&self) -> Terms {
+        self.terms
+    }
+
+    /// The number of keys that this replica has evicted since it was opened.
+    #[must_use]
+    pub fn evicted(&self) -> u64 {
+        self.evicted
     }
 
     /// An empty replica. `level` is the declared consistency level, for error messages.
@@ -116,7 +143,10 @@ impl MergedData {
             registers: Registers::new(databases, hash_seed),
             clock: HybridClock::default(),
             published: Vec::new(),
-            level,
+            terms: Terms::of(level),
+            scripts: Scripts::default(),
+            expiring: VecDeque::new(),
+            evicted: 0,
             quota_bytes: None,
         }
     }
@@ -242,8 +272,16 @@ impl MergedData {
             if len_bytes.max(work.saturating_mul(16)) > max_bytes && command.spec().may_be_costly() {
                 break;
             }
-            let reply = if let Some(refusal) = refusal(command, self.level) {
+            let reply = if let Some(refusal) = refusal(command, self.terms) {
                 refusal
+            } else if command.spec().group == Group::Script {
+                self.scripts.execute(
+                    self.registers.dataset_mut(),
+                    self.terms,
+                    UnixMs(unix_ms),
+                    seeds.next_u64(),
+                    command,
+                )
             } else if command.spec().is_read() {
                 let reply = self.dataset().read(UnixMs(unix_ms), seeds.next_u64(), command);
                 let is_long = len_bytes + reply.len_bytes() > SHORT_LEN_BYTES;
@@ -261,27 +299,104 @@ impl MergedData {
             len_bytes += reply.len_bytes();
             replies.push(reply);
         }
+        if !update.is_empty() {
+            self.evict_into(UnixMs(unix_ms), seeds.next_u64(), &mut update)?;
+        }
         Ok(Evaluated { replies, update: self.end(update) })
     }
 
     /// Limits what commands may add. Updates of other replicas are always merged.
-    pub fn set_quota(&mut self, quota_bytes: Option<u64>) {
-        self.quota_bytes = quota_bytes;
+    pub fn set_limit(&mut self, limit: Option<Eviction>) {
+        self.quota_bytes = limit.map(|limit| limit.max_memory_bytes);
+        self.registers.dataset_mut().set_eviction(limit.filter(|limit| limit.policy.evicts()));
     }
 
-    /// A write cannot be undone here, so its size is estimated. No supported command adds more than its arguments.
+    fn evicts(&self) -> bool {
+        self.dataset().eviction().is_some()
+    }
+
+    /// Evicts some keys on all replicas, if merged updates have exceeded the limit. One replica is enough to call this.
+    ///
+    /// # Errors
+    /// [`TableError`] if a row cannot be read.
+    pub fn evict(
+        &mut self,
+        tables: &dyn Read,
+        dot: Dot,
+        unix_ms: i64,
+        seed: u64,
+    ) -> Result<Option<Update>, TableError> {
+        let mut update = self.begin(tables, dot, unix_ms);
+        self.evict_into(UnixMs(unix_ms), seed, &mut update)?;
+        Ok(self.end(update))
+    }
+
+    /// For eviction, the keys of the next merged updates count as used at this time.
+    pub fn set_time(&mut self, unix_ms: i64) {
+        self.registers.dataset_mut().apply_all(UnixMs(unix_ms), &[]);
+    }
+
+    fn evict_into(
+        &mut self,
+        now: UnixMs,
+        seed: u64,
+        update: &mut UpdateBuilder<'_>,
+    ) -> Result<(), TableError> {
+        while update.len_bytes() < EVICTING_LEN_MAX_BYTES / 2
+            && self.expiring.front().is_some_and(|(at, _)| self.registers.state().is_stable(*at))
+        {
+            let (_, key) = self.expiring.pop_front().expect("it was there");
+            if self.dataset().get(key.database, &key.name).is_none() {
+                update.remove_seen(&mut self.registers, key, false)?;
+            }
+        }
+        let dataset = self.registers.dataset_mut();
+        if !dataset.must_evict() {
+            return Ok(());
+        }
+        dataset.record();
+        let effects = dataset.tentatively(|dataset| dataset.evict(now, seed, EVICTED_MAX));
+        dataset.stop_recording();
+        for effect in effects {
+            // The rest of the update is for the names of the removed writes.
+            let Some(name) = effect.change.key().filter(|_| update.len_bytes() < EVICTING_LEN_MAX_BYTES)
+            else {
+                break;
+            };
+            let key = Key::new(effect.database, name);
+            let expires =
+                self.dataset().get(key.database, name).is_some_and(|held| held.expires_at_ms.is_some());
+            self.expiring.extend(expires.then(|| (update.stamp(), key.clone())));
+            update.remove_seen(&mut self.registers, key, expires)?;
+            self.registers.dataset_mut().notify(None, &[effect]);
+            self.evicted += 1;
+        }
+        Ok(())
+    }
+
+    /// An estimate from the arguments, before any command of a transaction has run.
     fn exceeds_quota(&self, commands: &[Command]) -> bool {
         let Some(quota_bytes) = self.quota_bytes else { return false };
         let adding = commands.iter().filter(|command| command.spec().may_take_memory());
         let more: usize =
             adding.map(|command| command.len_bytes() + ARGUMENT_BYTES * command.arguments().len()).sum();
-        more > 0 && self.memory_bytes() + more as u64 > quota_bytes
+        more > 0
+            && if self.evicts() {
+                self.dataset().is_full()
+            } else {
+                self.memory_bytes() + more as u64 > quota_bytes
+            }
     }
 
     /// A delete leaves a tombstone even if its key does not exist, until all replicas have it. A flush always passes.
     fn has_too_many_tombstones(&self, commands: &[Command]) -> bool {
         let is_over = |quota_bytes: u64| {
-            self.registers.merge_state_bytes() as u64 > quota_bytes.saturating_add(TOMBSTONES_MAX_BYTES)
+            self.registers.merge_state_bytes() as u64
+                > quota_bytes.saturating_add(if self.evicts() {
+                    CACHE_TOMBSTONES_MAX_BYTES
+                } else {
+                    TOMBSTONES_MAX_BYTES
+                })
         };
         self.quota_bytes.is_some_and(is_over)
             && commands.iter().any(|command| !command.spec().is_read() && command.first_key().is_some())
@@ -291,7 +406,8 @@ impl MergedData {
     fn lacks_room_for_tombstones(&self, command: &Command, count: usize) -> bool {
         let Some(quota_bytes) = self.quota_bytes else { return false };
         let more_bytes = (command.len_bytes() + ARGUMENT_BYTES * count) as u64;
-        count > 0
+        !self.evicts()
+            && count > 0
             && command.first_key().is_some()
             && self.memory_bytes() + more_bytes > quota_bytes.saturating_add(quota_bytes / 4)
     }
@@ -301,7 +417,12 @@ impl MergedData {
     /// # Panics
     /// If a command's database does not exist.
     pub fn transaction_refusal(&mut self, unix_ms: i64, seed: u64, commands: &[Command]) -> Option<Reply> {
-        if self.has_too_many_tombstones(commands) {
+        if let Some(script) = commands.iter().find(|command| command.spec().group == Group::Script) {
+            return Some(self.terms.error(
+                script.spec().name,
+                "a script is refused only once it writes: run it outside of MULTI",
+            ));
+        } else if self.has_too_many_tombstones(commands) {
             return Some(Reply::error(TOO_MANY_TOMBSTONES));
         } else if self.exceeds_quota(commands) {
             return Some(ResourceLimit::Memory.transaction_refusal());
@@ -403,7 +524,13 @@ impl MergedData {
     /// An empty replica with the same settings, clock and subscriber interest.
     #[must_use]
     pub fn emptied(&self) -> MergedData {
-        MergedData { registers: self.registers.emptied(), published: Vec::new(), ..*self }
+        MergedData {
+            registers: self.registers.emptied(),
+            scripts: Scripts::default(),
+            expiring: VecDeque::new(),
+            published: Vec::new(),
+            ..*self
+        }
     }
 
     /// Deletes tombstones and [releases](MergedData::release) elements, because every replica has the updates in
@@ -520,14 +647,15 @@ impl MergedData {
             ));
         }
         let Attempt { reply, writes, has_effects } =
-            self.try_out(now, seed, by_name.as_ref().unwrap_or(command));
+            self.try_out(now, seed, by_name.as_ref().unwrap_or(command), update.len_bytes());
         if !has_effects && !is_in_transaction && self.lacks_room_for_tombstones(command, writes.len()) {
             return Ok(Reply::error(TOO_MANY_TOMBSTONES));
         }
+        let has_increment = writes.iter().any(|write| matches!(write, Write::Add { .. }));
         writes.into_iter().try_for_each(|write| update.write(&mut self.registers, write))?;
         // The dataset has added the increment to the visible value, the register to this replica's share. With
         // fractions, the results can differ in the last digit. The register's result wins.
-        Ok(match (reply, update.take_sum()) {
+        Ok(match (reply, update.take_sum().filter(|_| has_increment)) {
             (Reply::Bulk(_), Some(Value::Bytes(sum))) => Reply::Bulk(Bytes::copy_from_slice(&sum)),
             (Reply::Double(_), Some(Value::Score(sum))) => Reply::Double(sum.get()),
             (Reply::Error(text), _) if text == errors::NOT_INTEGER || text == errors::FIELD_NOT_INTEGER => {
@@ -539,22 +667,51 @@ impl MergedData {
 
     /// Evaluates a command in the dataset, and undoes it. Its writes are then merged like those of other replicas: that
     /// needs the values that they replace, which only the dataset has.
-    fn try_out(&mut self, now: UnixMs, seed: u64, command: &Command) -> Attempt {
+    fn try_out(&mut self, now: UnixMs, seed: u64, command: &Command, update_len_bytes: usize) -> Attempt {
+        let is_decided = self.terms.has_local_conditions && conflict(command).is_some();
+        // A cache evicts only at the end of an update.
+        let room_bytes = self.quota_bytes.map(|quota| match self.evicts() {
+            true => quota.saturating_mul(2).saturating_sub(self.dataset().memory_bytes()),
+            false => quota.saturating_sub(self.memory_bytes()),
+        });
         let dataset = self.registers.dataset_mut();
+        let len_before = dataset.memory_bytes();
         dataset.record();
         let before = dataset.savepoint();
         let InDataset { outcome, effects } = dataset.evaluate(now, seed, command);
         let Outcome::Reply(reply) = outcome else { unreachable!("blocking commands are refused") };
+        let rewritten_bytes = effects
+            .iter()
+            .filter_map(rewritten)
+            .filter_map(|key| Some(dataset.get(key.database, &key.name)?.value.memory_bytes()))
+            .max();
+        let mut refusal = (rewritten_bytes > Some(REWRITTEN_MAX_BYTES)).then(|| Reply::error(TOO_MUCH));
         let mut writer = Writer { dataset, now, writes: Vec::new() };
         writer.expired(&effects);
-        if !reply.is_error() {
-            writer.command(command, &effects);
+        if !reply.is_error() && refusal.is_none() {
+            if is_decided { writer.decided(&effects, &reply) } else { writer.command(command, &effects) }
         }
         let writes = writer.writes;
-        self.published.extend(dataset.take_published());
+        // The arguments of these do not show how much they write.
+        if is_decided || matches!(command.spec().group, Group::Bitmap | Group::HyperLogLog) {
+            let len_bytes: usize = writes.iter().map(|write| write.len_bytes() + ARGUMENT_BYTES).sum();
+            if update_len_bytes + len_bytes > UPDATE_LEN_MAX_BYTES {
+                refusal = Some(Reply::error(TOO_MUCH));
+            } else if room_bytes
+                .is_some_and(|room_bytes| dataset.memory_bytes() > len_before.saturating_add(room_bytes))
+            {
+                refusal = Some(ResourceLimit::Memory.refusal());
+            }
+        }
+        if refusal.is_none() {
+            self.published.extend(dataset.take_published());
+        }
         dataset.retract(before);
         dataset.stop_recording();
-        Attempt { reply, writes, has_effects: !effects.is_empty() }
+        match refusal {
+            Some(reply) => Attempt { reply, writes: Vec::new(), has_effects: false },
+            None => Attempt { reply, writes, has_effects: !effects.is_empty() },
+        }
     }
 
     /// Concurrent increments can add up to more than 64 bits, which the dataset does not take for an integer. Such a

@@ -188,10 +188,10 @@ impl Delta {
                 Delta::Deleted { key, upto: upto.map(other) }
             }
             Delta::Register { id, mut register } => {
-                if !is_other(register.written) {
+                if !is_other(register.written) && !is_other(register.removed) {
                     register = Register { shares: register.shares, ..Register::default() };
                 }
-                register.shares.retain(|share| is_other(share.last));
+                register.shares.retain(|share| share.stamps().any(is_other));
                 if register == Register::default() {
                     return None;
                 }
@@ -209,7 +209,11 @@ impl Delta {
             Delta::Register { register, .. } => (std::slice::from_ref(&register.written), Some(register)),
         };
         let shares = register.into_iter().flat_map(|register| &register.shares);
-        let all = upto.iter().copied().chain(shares.map(|share| share.last));
+        let all = upto
+            .iter()
+            .copied()
+            .chain(shares.flat_map(|share| share.stamps()))
+            .chain(register.map(|register| register.removed));
         all.filter(|stamp| *stamp != Stamp::NEVER)
     }
 }

@@ -13,6 +13,8 @@
 //! | a string, hash field, set member, score or time to live | the last write or removal wins |
 //! | a counter (`INCR`, `HINCRBY`, `ZINCRBY`, …) | all increments add up |
 //! | a counter, one of them a write or removal | the write or removal wins, sometimes over later increments too |
+//! | a score with `GT` or `LT`, a HyperLogLog, a bitmap | the best score; all elements; all bits |
+//! | a key, while a replica evicts it or finds it expired | only what that replica has seen is deleted |
 //! | a leaderboard | its `MERGE` rule: `max`, `min`, `sum` or `last` |
 //! | a key, one of them `DEL` or `FLUSHDB` | everything older is deleted, everything newer stays |
 //! | a key, as different types | the type of the last write replaces the other |
@@ -37,6 +39,7 @@
 
 #![forbid(unsafe_code)]
 
+mod bitmap;
 pub mod bugs;
 mod codec;
 mod data;
@@ -44,6 +47,7 @@ mod delta;
 mod register;
 mod registers;
 mod rows;
+mod scripts;
 mod show;
 mod stamp;
 mod state;
@@ -56,6 +60,6 @@ mod write;
 pub use codec::EMPTY_UPDATE;
 pub use data::{DecodedUpdate, Evaluated, MergedData};
 pub use rows::{Chunk, TABLES, rows_since};
-pub use supported::refusal;
+pub use supported::{Terms, refusal};
 pub use update_builder::Update;
 pub use update_size::{UPDATE_LEN_MAX_BYTES, update_len_bytes};

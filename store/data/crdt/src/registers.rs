@@ -71,6 +71,7 @@ impl Registers {
         let mut registers = Registers::new(self.dataset.databases(), self.dataset.hash_seed());
         registers.dataset.set_interest(self.dataset.interest().cloned());
         registers.dataset.set_memory_meter(self.dataset.memory_meter().cloned());
+        registers.dataset.set_eviction(self.dataset.eviction());
         registers.cache_max_bytes = self.cache_max_bytes;
         registers
     }
@@ -126,7 +127,7 @@ impl Registers {
         &mut self,
         tables: &dyn Read,
         key: &Key,
-        mut each: impl FnMut(&Register),
+        mut each: impl FnMut(&RegisterId, &Register),
     ) -> Result<(), TableError> {
         match show::kind(&self.dataset, key) {
             Some(Kind::String) => {
@@ -137,7 +138,7 @@ impl Registers {
                 for row in rows::scan(tables, codec::key_prefix(key, kind)) {
                     let (id, register) = row?;
                     if id.key == *key && self.released_value(&id).is_some() {
-                        each(&register);
+                        each(&id, &register);
                     }
                 }
             }
@@ -146,7 +147,7 @@ impl Registers {
         Kind::ALL
             .into_iter()
             .flat_map(|kind| self.state.registers(key, kind))
-            .for_each(|(_, cached)| each(cached));
+            .for_each(|(id, cached)| each(id, cached));
         Ok(())
     }
 
@@ -223,7 +224,7 @@ impl Registers {
             return Ok(());
         }
         if kind == Kind::String && !upto.iter().all(|stamp| self.is_newest(*stamp)) {
-            self.for_each_of(tables, key, |_| {})
+            self.for_each_of(tables, key, |_, _| {})
         } else if self.is_newest(stamp) {
             self.delete_all_released(key);
             Ok(())

@@ -204,17 +204,16 @@ impl MergedState {
         register.delete(deleted);
         self.len_bytes += register_bytes(&id, register);
         let after = register.visible();
-        let written = register.written;
+        let tombstones: Vec<Stamp> = register.tombstones().collect();
         let deletes_upto = register.deletes_upto();
-        let is_combined = !register.shares.is_empty();
+        let is_combined = register.live_shares().next().is_some();
         let is_empty = *register == Register::default();
-        let is_tombstone = register.is_tombstone();
         self.note_changed(&name, is_new);
         if is_empty {
             self.unload(&id);
             self.note_removed(name);
-        } else if is_tombstone {
-            self.note_tombstone(written, &name);
+        } else {
+            tombstones.into_iter().for_each(|stamp| self.note_tombstone(stamp, &name));
         }
         let key = id.key.clone();
         if before != after {
@@ -312,10 +311,11 @@ impl MergedState {
             DeltaId::Deleted(key) => self.drop_tombstones(key, is_stable),
             DeltaId::Register(name) => {
                 let Some(register) = self.registers.get_mut(name) else { return };
-                if register.value != Value::Absent || !is_stable(&register.written) {
+                let heap_bytes = register.heap_bytes();
+                if !register.forget(is_stable) {
                     return;
                 }
-                register.written = Stamp::NEVER;
+                self.len_bytes -= heap_bytes - register.heap_bytes();
                 if *register == Register::default() {
                     self.unload(name);
                     self.note_removed(id);
@@ -472,7 +472,7 @@ mod tests {
             let mut last = since;
             last.timestamp.time += later;
             last.sequence += later;
-            ReplicaIncrements { since, last, combine: Combine::Sum, amount: number(last) }
+            ReplicaIncrements { removal: None, since, last, combine: Combine::Sum, amount: number(last) }
         });
         let written = proptest::option::of(stamp()).prop_map(Option::unwrap_or_default);
         (written, proptest::option::of(share)).prop_map(|(written, share)| {

@@ -1,30 +1,31 @@
 //! Which commands a keyspace without a leader accepts.
 //!
-//! Commands that only read are accepted, except scripts and `XREAD`. A command that can write is accepted if its result
+//! Commands that only read are accepted, except `XREAD`. A command that can write is accepted if its result
 //! can be merged with whatever other replicas write at the same time.
 
+use crate::bitmap::BITS_MAX;
 use quorate_redis_data::{Command, Group, declares_leaderboard, parse_score};
 use quorate_resp::{Reply, parse_integer};
 use quorate_types::Bytes;
 use std::ops::Range;
 
-const FIRST: &str = "two nodes could both find that they are first: use a linearizable keyspace";
-const CHANGING: &str =
-    "another node may be changing what it depends on: read first, then write, or use a linearizable keyspace";
-const EDIT: &str = "of two concurrent edits one would be lost: SET the whole value";
-const EDIT_OR_READ: &str =
-    "of two concurrent edits one would be lost: SET the whole value, and read with BITFIELD_RO";
-const STORE_OR_READ: &str = "another node may be changing what it depends on: read with SORT_RO";
-const TAKE: &str = "two nodes could give the same element to two clients: use a linearizable keyspace";
+const FIRST: &str = "two nodes could both find that they are first";
+const CHANGING: &str = "another node may be changing what it depends on";
+const EDIT: &str = "of two concurrent edits one would be lost";
+const TAKE: &str = "two nodes could give the same element to two clients";
+/// With `local_conditions`, these are no reasons.
+const CONDITIONS: [&str; 4] = [FIRST, CHANGING, EDIT, TAKE];
+const WAIT: &str = "only a leader can serve waiting clients in turn: use a linearizable keyspace";
+const RESTORE: &str = "the value may have a type that cannot be merged: use `quorate snapshot load`";
+const LONG_BITMAP: &str = "only the first 8388608 bits can be merged: use several keys";
+const FUNCTION: &str = "libraries of functions cannot be merged: use EVAL_RO, or a linearizable keyspace";
 const LIST: &str = "concurrent changes to a list cannot be merged: use a sorted set with times as scores";
 const STREAM: &str = "two nodes could add entries with the same id: use a linearizable keyspace";
-const SCRIPT: &str = "another node may be changing what the script reads: use a linearizable keyspace";
+pub(crate) const SCRIPT: &str =
+    "another node may be changing what the script reads: use a linearizable keyspace";
 const ADMIT: &str = "two nodes could admit too many requests: use a linearizable keyspace";
-const SCORES: &str =
-    "another node may be changing the score: declare a leaderboard with MERGE max or min for that";
 const FIELD_EXPIRY: &str =
     "times to live of fields cannot be merged: use a key for each field, or a linearizable keyspace";
-const POSITION: &str = "positions cannot be merged: use a linearizable keyspace";
 const LEADERBOARD: &str =
     "leaderboards with TIES time or SHARDS cannot be merged: leave that out, or use a linearizable keyspace";
 
@@ -44,16 +45,16 @@ const EXPIRE: Support = Without(&[(&["nx", "xx", "gt", "lt"], CHANGING)]);
 #[rustfmt::skip]
 const WRITES: &[(&str, Support)] = &[
     ("append", No(EDIT)),
-    ("bitfield", No(EDIT_OR_READ)),
+    ("bitfield", No(EDIT)),
     ("bitop", No(CHANGING)),
     ("blmove", No(LIST)),
     ("blmpop", No(LIST)),
     ("blpop", No(LIST)),
     ("brpop", No(LIST)),
     ("brpoplpush", No(LIST)),
-    ("bzmpop", No(TAKE)),
-    ("bzpopmax", No(TAKE)),
-    ("bzpopmin", No(TAKE)),
+    ("bzmpop", No(WAIT)),
+    ("bzpopmax", No(WAIT)),
+    ("bzpopmin", No(WAIT)),
     ("cl.throttle", No(ADMIT)),
     ("copy", No(CHANGING)),
     ("decr", Yes),
@@ -61,20 +62,20 @@ const WRITES: &[(&str, Support)] = &[
     ("del", Yes),
     ("delex", No(FIRST)),
     ("delifeq", No(FIRST)),
-    ("eval", No(SCRIPT)),
-    ("eval_ro", No(SCRIPT)),
-    ("evalsha", No(SCRIPT)),
-    ("evalsha_ro", No(SCRIPT)),
+    ("eval", Yes),
+    ("eval_ro", Yes),
+    ("evalsha", Yes),
+    ("evalsha_ro", Yes),
     ("expire", EXPIRE),
     ("expireat", EXPIRE),
-    ("fcall", No(SCRIPT)),
-    ("fcall_ro", No(SCRIPT)),
+    ("fcall", No(FUNCTION)),
+    ("fcall_ro", No(FUNCTION)),
     ("flushall", Yes),
     ("flushdb", Yes),
-    ("function", No(SCRIPT)),
-    ("geoadd", No(POSITION)),
-    ("georadius", No(CHANGING)),
-    ("georadiusbymember", No(CHANGING)),
+    ("function", No(FUNCTION)),
+    ("geoadd", Without(&[(&["nx", "xx"], FIRST)])),
+    ("georadius", Without(&[(&["store", "storedist"], CHANGING)])),
+    ("georadiusbymember", Without(&[(&["store", "storedist"], CHANGING)])),
     ("geosearchstore", No(CHANGING)),
     ("getdel", No(FIRST)),
     ("getex", Yes),
@@ -116,27 +117,27 @@ const WRITES: &[(&str, Support)] = &[
     ("persist", Yes),
     ("pexpire", EXPIRE),
     ("pexpireat", EXPIRE),
-    ("pfadd", No(EDIT)),
-    ("pfmerge", No(EDIT)),
+    ("pfadd", Yes),
+    ("pfmerge", Yes),
     ("psetex", Yes),
     ("rename", No(CHANGING)),
     ("renamenx", No(CHANGING)),
-    ("restore", No(FIRST)),
+    ("restore", No(RESTORE)),
     ("rpop", No(LIST)),
     ("rpoplpush", No(LIST)),
     ("rpush", No(LIST)),
     ("rpushx", No(LIST)),
     ("sadd", Yes),
-    ("script", No(SCRIPT)),
+    ("script", Yes),
     ("sdiffstore", No(CHANGING)),
     ("set", Without(&[(&["nx", "xx", "get", "ifeq", "ifne", "ifdeq", "ifdne"], FIRST)])),
-    ("setbit", No(EDIT)),
+    ("setbit", Yes),
     ("setex", Yes),
     ("setnx", No(FIRST)),
     ("setrange", No(EDIT)),
     ("sinterstore", No(CHANGING)),
     ("smove", No(CHANGING)),
-    ("sort", No(STORE_OR_READ)),
+    ("sort", Without(&[(&["store"], LIST)])),
     ("spop", No(TAKE)),
     ("srem", Yes),
     ("sunionstore", No(CHANGING)),
@@ -153,7 +154,7 @@ const WRITES: &[(&str, Support)] = &[
     ("xreadgroup", No(STREAM)),
     ("xsetid", No(STREAM)),
     ("xtrim", No(STREAM)),
-    ("zadd", Without(&[(&["nx", "xx", "gt", "lt"], SCORES)])),
+    ("zadd", Without(&[(&["nx", "xx"], FIRST)])),
     ("zdiffstore", No(CHANGING)),
     ("zincrby", Yes),
     ("zinterstore", No(CHANGING)),
@@ -168,30 +169,69 @@ const WRITES: &[(&str, Support)] = &[
     ("zunionstore", No(CHANGING)),
 ];
 
+/// What the declaration of a keyspace says about commands.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms {
+    /// The consistency level, for error messages.
+    pub level: &'static str,
+    /// Whether a replica decides conditions with its own data.
+    pub has_local_conditions: bool,
+    /// Whether other replicas have other keys.
+    pub is_sharded: bool,
+}
+
+impl Terms {
+    /// Those of a keyspace that declares only its level.
+    #[must_use]
+    pub fn of(level: &'static str) -> Terms {
+        Terms { level, has_local_conditions: false, is_sharded: false }
+    }
+
+    /// The error for a command with this name.
+    #[must_use]
+    pub fn error(self, name: &str, why: &str) -> Reply {
+        let name = name.to_ascii_uppercase();
+        let level = self.level;
+        Reply::error(format!(
+            "ERR '{name}' was not done: this keyspace is declared {level}, and {why} (docs/reference/limits.md)"
+        ))
+    }
+}
+
 /// The error for a command that a keyspace without a leader does not accept. It names the keyspace's consistency level
 /// and the reason. `None` if the command is accepted.
 #[must_use]
-pub fn refusal(command: &Command, level: &str) -> Option<Reply> {
-    let spec = command.spec();
-    if spec.is_read() {
-        return None;
+pub fn refusal(command: &Command, terms: Terms) -> Option<Reply> {
+    let why = conflict(command)?;
+    if !CONDITIONS.contains(&why) {
+        return Some(terms.error(command.spec().name, why));
     }
-    let row = WRITES.binary_search_by_key(&spec.name, |(name, _)| name);
-    let honored = row.map_or(No("it is not known here: use a linearizable keyspace"), |at| WRITES[at].1);
-    let why = match honored {
-        No(why) => why,
+    let advice = "use a linearizable keyspace, or accept that risk with local_conditions = true, which makes locks unsafe";
+    (!terms.has_local_conditions).then(|| terms.error(command.spec().name, &format!("{why}: {advice}")))
+}
+
+/// Why a command does not merge with those of other replicas.
+pub(crate) fn conflict(command: &Command) -> Option<&'static str> {
+    let spec = command.spec();
+    let has = |name: &&str| options_of(command).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
+    match spec.name {
+        _ if spec.is_read() => return None,
         // Restoring a backup writes the rules in this way.
         _ if spec.group == Group::Hash && declares_leaderboard(spec.name, command.arguments()) => {
-            "LB.CREATE declares leaderboards"
+            return Some("LB.CREATE declares leaderboards");
         }
-        Yes => return None,
-        Without(groups) => {
-            let has = |name: &&str| options_of(command).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
-            groups.iter().find(|(options, _)| options.iter().any(has))?.1
+        "setbit" if parse_integer(&command.arguments()[2]) >= Some(BITS_MAX.into()) => {
+            return Some(LONG_BITMAP);
         }
-    };
-    let name = spec.name.to_ascii_uppercase();
-    Some(Reply::error(format!("ERR '{name}' was not done: this keyspace is declared {level}, and {why}")))
+        "zadd" if has(&"incr") && ["gt", "lt"].iter().any(has) => return Some(CHANGING),
+        _ => {}
+    }
+    let row = WRITES.binary_search_by_key(&spec.name, |(name, _)| name);
+    match row.map_or(No("it is not known here: use a linearizable keyspace"), |at| WRITES[at].1) {
+        Yes => None,
+        No(why) => Some(why),
+        Without(groups) => groups.iter().find(|(options, _)| options.iter().any(has)).map(|(_, why)| *why),
+    }
 }
 
 /// The arguments that can be options: all besides keys, fields, members and their values.
@@ -202,7 +242,7 @@ fn options_of(command: &Command) -> impl Iterator<Item = &Bytes> {
         "hsetex" => fields(arguments, 2),
         "msetex" => counted(arguments, 1, 2),
         "set" => 2..3,
-        "zadd" => {
+        "zadd" | "geoadd" => {
             let options = arguments[2..].iter().take_while(|arg| parse_score(arg).is_none());
             2 + options.count()..arguments.len()
         }
@@ -227,7 +267,7 @@ fn counted(arguments: &[Bytes], at: usize, width: usize) -> Range<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Support, WRITES, refusal};
+    use super::{CONDITIONS, Support, Terms, WRITES, refusal};
     use quorate_redis_data::{Command, commands};
     use quorate_types::Bytes;
     use std::collections::BTreeMap;
@@ -254,9 +294,15 @@ mod tests {
                 }
             }
         }
-        let row = |(why, commands): (_, Vec<String>)| format!("| {} | {why} |\n", commands.join(" "));
-        let table = format!("|---|---|\n{}\n", refused.into_iter().map(row).collect::<String>());
-        let page = include_str!("../../../../docs/using/redis.md");
+        let row = |(why, commands): (_, Vec<String>)| {
+            let served = if CONDITIONS.contains(&why) { "with `local_conditions`" } else { "no" };
+            format!("| {} | yes | {served} | {why} |\n", commands.join(", "))
+        };
+        let table = format!(
+            "|---|---|---|---|\n{}| all others | yes | yes | |\n",
+            refused.into_iter().map(row).collect::<String>()
+        );
+        let page = include_str!("../../../../docs/reference/limits.md");
         assert!(page.contains(&table), "the page should have\n{table}");
     }
 
@@ -264,7 +310,7 @@ mod tests {
     fn a_refusal_says_why() {
         let check = |args: &str, expect: Option<&str>| {
             let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
-            let response = refusal(&Command::parse(args, 0).unwrap(), "causal");
+            let response = refusal(&Command::parse(args, 0).unwrap(), Terms::of("causal"));
             let text = response.map(|response| format!("{response:?}"));
             assert_eq!(text.is_some(), expect.is_some(), "{text:?}");
             assert!(text.unwrap_or_default().contains(expect.unwrap_or_default()));
@@ -277,7 +323,10 @@ mod tests {
             Some("'SET' was not done: this keyspace is declared causal, and two nodes"),
         );
         check("zadd a ch 1 nx", None);
-        check("zadd a ch GT 1 b", Some("'ZADD' was not done"));
+        check("zadd a ch GT 1 b", None);
+        check("setnx a b", Some("local_conditions = true"));
+        check("setbit a 8388608 1", Some("several keys"));
+        check("zadd a incr GT 1 b", Some("'ZADD' was not done"));
         check("zadd a inf lt", None);
         check("expire a 10", None);
         check("expire a 10 LT", Some("may be changing what it depends on"));
@@ -288,7 +337,7 @@ mod tests {
         check("hsetex a fields 1 fields 9 pxat 10", Some("times to live of fields"));
         check("hsetex a fields 1 f v fnx", Some("they are first"));
         check("hsetex a fields 9223372036854775807 f v", None);
-        check("hsetex a keepttl fields 2 f v leaderboard x", Some("LB.CREATE declares"));
+        check("hsetex a keepttl fields 2 f v leaderboard x", None);
         check("hsetex a fields 1 f leaderboard", None);
         check("hgetex a fields 2 ex 10", None);
         check("hgetex a fields 1 f ex 10", Some("times to live of fields"));

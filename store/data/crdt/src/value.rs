@@ -1,7 +1,8 @@
 //! The content of registers, and how increments add up.
 
+use crate::bitmap::BitChanges;
 use quorate_ranking::Score;
-use quorate_redis_data::add_decimals;
+use quorate_redis_data::{add_decimals, hyper_log_log_union};
 use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -25,6 +26,17 @@ pub enum Combine {
     Sum,
     Max,
     Min,
+    /// Of HyperLogLogs.
+    Union,
+    /// The shares are [`BitChanges`].
+    Bits,
+}
+
+impl Combine {
+    /// Whether an update has only the new part of a share, because merging a part twice does no harm.
+    pub fn is_sent_in_parts(self) -> bool {
+        matches!(self, Combine::Union | Combine::Bits)
+    }
 }
 
 /// About how much memory a shared copy of `text` needs, with its counters and the allocator's rounding.
@@ -37,6 +49,20 @@ impl Value {
         if let Value::Bytes(text) = self { heap_bytes(text) } else { 0 }
     }
 
+    /// Empty unless it is a string.
+    pub fn text(&self) -> &[u8] {
+        if let Value::Bytes(text) = self { text } else { &[] }
+    }
+
+    /// The number with the other sign.
+    pub fn negated(&self) -> Value {
+        match (self, self.text()) {
+            (Value::Score(score), _) => Value::Score(Score::new(-score.get()).expect("it is a number")),
+            (_, [b'-', digits @ ..]) => Value::Bytes(digits.into()),
+            (_, [b'+', digits @ ..] | digits) => Value::Bytes([b"-", digits].concat().into()),
+        }
+    }
+
     /// The integer that it spells, even beyond 64 bits.
     pub fn integer(&self) -> Option<i128> {
         if let Value::Bytes(text) = self { integer(text) } else { None }
@@ -45,11 +71,20 @@ impl Value {
     /// Adds `other`. Fractions are rounded, so replicas must add in the same order.
     pub fn combined(&self, combine: Combine, other: &Value) -> Value {
         match (self, other) {
+            _ if combine == Combine::Union => {
+                Value::Bytes(hyper_log_log_union([self.text(), other.text()])[..].into())
+            }
+            _ if combine == Combine::Bits => {
+                let mut changes = BitChanges::default();
+                [self, other].into_iter().for_each(|part| changes.add(part.text()));
+                Value::Bytes(changes.encode().into())
+            }
             (Value::Score(one), Value::Score(other)) => Value::Score(match combine {
                 // Infinity minus infinity is not a number: the first value stays.
                 Combine::Sum => one.plus(*other).unwrap_or(*one),
                 Combine::Max => *one.max(other),
                 Combine::Min => *one.min(other),
+                Combine::Union | Combine::Bits => unreachable!("they are handled above"),
             }),
             (Value::Bytes(one), Value::Bytes(other)) => Value::Bytes(sum(one, other)),
             (_, Value::Bytes(other)) => Value::Bytes(sum(b"0", other)),

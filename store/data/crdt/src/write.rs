@@ -8,7 +8,9 @@ use crate::delta::{Key, Kind, RegisterId};
 use crate::show;
 use crate::supported::fields;
 use crate::value::{Combine, Value};
-use quorate_redis_data::{Change, Command, Dataset, Effect, Expiry, UnixMs, parse_score, value};
+use quorate_redis_data::{
+    Change, Command, Dataset, Effect, Expiry, UnixMs, hyper_log_log_of, parse_score, value,
+};
 use quorate_resp::{Reply, parse_integer};
 use quorate_types::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +24,20 @@ pub enum Write {
     Delete {
         key: Key,
     },
-    /// Deletes a key that has expired.
+    /// Deletes a key that has expired, when no write from before its expiry can arrive any more.
     Expire {
         key: Key,
+    },
+    /// Deletes what this replica has of a key.
+    RemoveSeen {
+        key: Key,
+    },
+    /// Sets or clears a bit. It includes [`Write::Begin`].
+    Bit {
+        key: Key,
+        offset: u32,
+        is_set: bool,
+        expiry: Value,
     },
     /// Replaces everything under the key by a string.
     Replace {
@@ -50,6 +63,19 @@ pub enum Write {
     },
 }
 
+impl Write {
+    /// The size of the names and the value that it writes.
+    pub fn len_bytes(&self) -> usize {
+        match self {
+            Write::Replace { key, value } => key.heap_bytes() + value.heap_bytes(),
+            Write::Set { id, value } | Write::Add { id, amount: value, .. } => {
+                id.heap_bytes() + value.heap_bytes()
+            }
+            _ => 0,
+        }
+    }
+}
+
 /// Collects the writes of a command, while the dataset shows its result.
 pub struct Writer<'a> {
     pub dataset: &'a Dataset,
@@ -60,9 +86,13 @@ pub struct Writer<'a> {
 impl Writer<'_> {
     /// Adds the writes for the keys that had expired before a command.
     pub fn expired(&mut self, effects: &[Effect]) {
+        // Another replica may have renewed the key. So it stays unless a new value needs its place.
+        if effects.iter().all(|effect| matches!(effect.change, Change::Expire { .. })) {
+            return;
+        }
         for effect in effects {
             if let Change::Expire { key } = &effect.change {
-                self.writes.push(Write::Expire { key: Key::new(effect.database, key) });
+                self.writes.push(Write::RemoveSeen { key: Key::new(effect.database, key) });
             }
         }
     }
@@ -107,6 +137,24 @@ impl Writer<'_> {
                 let (key, _) = self.sorted_set(key(1));
                 self.remove(&key, Kind::SortedSet, names());
             }
+            "geoadd" => self.put_positions(&key(1), &arguments[2..]),
+            "pfadd" => self.add(
+                &key(1),
+                Kind::String,
+                b"",
+                Combine::Union,
+                bytes(&hyper_log_log_of(&arguments[2..])),
+            ),
+            "pfmerge" => self.add(&key(1), Kind::String, b"", Combine::Union, self.string(&key(1))),
+            "setbit" => {
+                let offset = parse_integer(&arguments[2]).expect("the dataset has read it") as u32;
+                self.writes.push(Write::Bit {
+                    key: key(1),
+                    offset,
+                    is_set: arguments[3] == "1",
+                    expiry: self.expiry(&key(1)),
+                });
+            }
             "lb.create" => self.declare(&key(1)),
             "incr" => self.increase(&key(1), bytes(b"1")),
             "decr" => self.increase(&key(1), bytes(b"-1")),
@@ -119,7 +167,44 @@ impl Writer<'_> {
         }
     }
 
-    /// Commands on strings and times to live: their effects contain the complete result.
+    /// Adds the writes of a command that this replica has decided with its own data.
+    pub fn decided(&mut self, effects: &[Effect], reply: &Reply) {
+        for (position, effect) in effects.iter().enumerate() {
+            match &effect.change {
+                // Only the reply of a pop names all its members.
+                Change::RemoveBetween { key, .. } => {
+                    self.remove(&Key::new(effect.database, key), Kind::SortedSet, popped(reply).into_iter());
+                }
+                // The last one writes the whole string.
+                Change::Overwrite { .. } if position + 1 < effects.len() => {}
+                _ => self.effect(effect),
+            }
+        }
+    }
+
+    fn string(&self, key: &Key) -> Value {
+        show::value(self.dataset, &RegisterId::string(key.clone())).unwrap_or_default()
+    }
+
+    /// Replaces a key by the value that the dataset shows.
+    fn put_whole(&mut self, key: &Key) {
+        self.delete(key.clone());
+        let held = self.dataset.get(key.database, &key.name);
+        for (id, value) in held.map(|held| show::registers(key.database, held)).unwrap_or_default() {
+            self.write(id, value);
+        }
+    }
+
+    /// `GEOADD`: options, then a longitude, a latitude and a name for each member.
+    fn put_positions(&mut self, key: &Key, arguments: &[Bytes]) {
+        let dataset = self.dataset;
+        let names =
+            arguments.iter().skip_while(|argument| parse_score(argument).is_none()).skip(2).step_by(3);
+        let score = |name| show::value(dataset, &RegisterId::element(key.clone(), Kind::SortedSet, name));
+        self.put(key, Kind::SortedSet, names.filter_map(|name| Some((&name[..], score(name)?))));
+    }
+
+    /// Translates an effect that contains the complete result.
     fn effect(&mut self, effect: &Effect) {
         let key = |name: &[u8]| Key::new(effect.database, name);
         match &effect.change {
@@ -137,6 +222,43 @@ impl Writer<'_> {
             Change::ExpireAt { key: name, at_ms } => self.set_expiry(key(name), Value::ExpiresAt(*at_ms)),
             Change::Persist { key: name } => self.set_expiry(key(name), Value::Absent),
             Change::Delete { key: name } => self.delete(key(name)),
+            Change::Overwrite { key: name, .. } => {
+                self.put(&key(name), Kind::String, std::iter::once((&b""[..], self.string(&key(name)))));
+            }
+            Change::PutFields { key: name, pairs } | Change::WriteFields { key: name, pairs, .. } => {
+                self.put(
+                    &key(name),
+                    Kind::Hash,
+                    pairs.iter().map(|(field, value)| (&field[..], bytes(value))),
+                );
+            }
+            Change::AddMembers { key: name, members } => {
+                self.put(&key(name), Kind::Set, slices(members).map(|member| (member, Value::Member)));
+            }
+            Change::PutScore { key: name, member, score } => {
+                self.put(&key(name), Kind::SortedSet, std::iter::once((&member[..], Value::Score(*score))));
+            }
+            Change::PutScores { key: name, scores } => {
+                self.put(
+                    &key(name),
+                    Kind::SortedSet,
+                    scores.iter().map(|(member, score)| (&member[..], Value::Score(*score))),
+                );
+            }
+            Change::RemoveFields { key: name, fields } => self.remove(&key(name), Kind::Hash, slices(fields)),
+            Change::RemoveMembers { key: name, members } => {
+                self.remove(&key(name), Kind::Set, slices(members));
+            }
+            Change::RemoveScores { key: name, members } => {
+                self.remove(&key(name), Kind::SortedSet, slices(members));
+            }
+            Change::Rename { key: name, .. } | Change::Move { key: name, .. } => {
+                self.delete(key(name));
+                rewritten(effect).iter().for_each(|key| self.put_whole(key));
+            }
+            Change::Copy { .. } | Change::PutSet { .. } | Change::PutSortedSet { .. } => {
+                rewritten(effect).iter().for_each(|key| self.put_whole(key));
+            }
             // `Writer::expired` handles these.
             Change::Expire { .. } => {}
             other => unreachable!("other commands are translated from their arguments: {other:?}"),
@@ -218,11 +340,14 @@ impl Writer<'_> {
     /// `ZADD` and `LB.ADD`: options, then scores and members.
     fn add_scores(&mut self, key: Key, arguments: &[Bytes]) {
         let options = arguments.iter().take_while(|arg| parse_score(arg).is_none());
-        let increments = options.clone().any(|arg| arg.eq_ignore_ascii_case(b"incr"));
+        let has = |name: &str| options.clone().any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
+        let wanted = [("incr", Combine::Sum), ("gt", Combine::Max), ("lt", Combine::Min)]
+            .into_iter()
+            .find(|(name, _)| has(name));
         let pairs = arguments[options.count()..].chunks_exact(2);
         let pairs = pairs.map(|pair| (&pair[1][..], score(&pair[0])));
         let (key, combine) = self.sorted_set(key);
-        let Some(combine) = combine.or(increments.then_some(Combine::Sum)) else {
+        let Some(combine) = combine.or(wanted.map(|(_, combine)| combine)) else {
             return self.put(&key, Kind::SortedSet, pairs);
         };
         let mut scores = BTreeMap::new();
@@ -243,6 +368,37 @@ impl Writer<'_> {
         let id = RegisterId::element(key.clone(), kind, name);
         self.writes.push(Write::Add { id, combine, amount, expiry: self.expiry(key) });
     }
+}
+
+/// The key whose whole value is written again because of an effect.
+pub fn rewritten(effect: &Effect) -> Option<Key> {
+    match &effect.change {
+        Change::Copy { to_database, to: key, .. } | Change::Move { key, to_database } => {
+            Some(Key::new(*to_database, key))
+        }
+        Change::Rename { to: key, .. }
+        | Change::Overwrite { key, .. }
+        | Change::PutSet { key, .. }
+        | Change::PutSortedSet { key, .. } => Some(Key::new(effect.database, key)),
+        _ => None,
+    }
+}
+
+/// The members in the reply of `ZPOPMIN`, `ZPOPMAX` or `ZMPOP`. Each one is followed by its score.
+fn popped(reply: &Reply) -> Vec<&[u8]> {
+    match reply {
+        Reply::Array(pair) if let [Reply::Bulk(member), Reply::Double(_)] = &pair[..] => vec![member],
+        Reply::Array(items) => items.iter().flat_map(popped).collect(),
+        Reply::Pairs(pairs) => pairs
+            .iter()
+            .filter_map(|pair| if let (Reply::Bulk(member), _) = pair { Some(&member[..]) } else { None })
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn slices(names: &[Bytes]) -> impl Iterator<Item = &[u8]> {
+    names.iter().map(|name| &name[..])
 }
 
 /// The counter of a command that adds an integer, and that integer.

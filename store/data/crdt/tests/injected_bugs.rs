@@ -23,3 +23,12 @@ const BUGS: [Bug; 8] = [
 fn each_bug_is_found() {
     assert_eq!(missed(&BUGS, SEEDS, |seed| World::new(seed, false).run(5 + seed % 60)), []);
 }
+
+#[test]
+fn the_examples_find_an_expiry_that_deletes_too_much() {
+    let expect = include_str!("scenarios.txt");
+    assert_eq!(
+        missed(&[bugs::EXPIRY_DELETES_UNSEEN], 1, |_| assert!(crate::scenarios::run(expect) == expect)),
+        []
+    );
+}

@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
 use quorate_crdt::{EMPTY_UPDATE, MergedData, rows_since};
-use quorate_redis_data::{Command, Dataset, UnixMs};
+use quorate_redis_data::{Command, Dataset, Eviction, EvictionPolicy, UnixMs};
 use quorate_table::{Batch, MemoryTables, Tables};
 use quorate_types::{Bytes, Dot, NodeId, ReplicaId, VersionVector};
 
@@ -126,7 +126,7 @@ fn unstable_merge_state_is_counted_and_limited() {
 #[test]
 fn deletes_of_missing_keys_cannot_exceed_a_quota_by_much() {
     let Replica { mut data, tables, .. } = Replica::new();
-    data.set_quota(Some(1 << 20));
+    data.set_limit(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 << 20 }));
     let delete = format!("del #{}", "x".repeat(50_000));
     let accepted = (1..2_000).take_while(|&sequence| {
         let commands = [command(&delete, sequence)];
@@ -141,7 +141,7 @@ fn deletes_of_missing_keys_cannot_exceed_a_quota_by_much() {
 #[test]
 fn only_deletes_that_free_nothing_are_refused_at_the_quota() {
     let Replica { mut data, tables, .. } = Replica::new();
-    data.set_quota(Some(1 << 20));
+    data.set_limit(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 << 20 }));
     let mut sequence = 0;
     let mut passes = |line: &str| {
         let dot = Dot { replica: REPLICA, sequence: sequence + 1 };

@@ -2,11 +2,11 @@
 //!
 //! `1>` and `2>` send a command to a replica; commands separated by `;` are a transaction. `@` sets the time in
 //! milliseconds, `sync` delivers all updates, and `#` starts a comment. Indented lines are the replies. `UPDATE=1`
-//! rewrites them.
+//! rewrites them. `local conditions` declares that setting, and `evict` lets replica 1 evict all keys.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic, and read files")]
 
-use quorate_crdt::{MergedData, Update};
+use quorate_crdt::{MergedData, Terms, Update};
 use quorate_redis_data::Command;
 use quorate_resp::{Reply, split_inline};
 use quorate_table::MemoryTables;
@@ -70,7 +70,7 @@ impl Replicas {
 }
 
 /// The file with the current replies.
-fn run(input: &str) -> String {
+pub fn run(input: &str) -> String {
     let data = || MergedData::new(1, "causal");
     let mut replicas = Replicas { data: vec![data(), data()], now_ms: 0, sent: Default::default() };
     let mut output = String::new();
@@ -83,6 +83,14 @@ fn run(input: &str) -> String {
             replicas.now_ms = time.parse().unwrap();
         } else if line == "sync" {
             replicas.sync();
+        } else if line == "local conditions" {
+            let terms = Terms { has_local_conditions: true, ..Terms::of("causal") };
+            replicas.data.iter_mut().for_each(|data| data.set_terms(terms));
+        } else if line == "evict" {
+            let dot = Replicas::dot(0, replicas.sent[0].0.len() + 1);
+            let update =
+                crate::world::evict_all(&mut replicas.data[0], &MemoryTables::new(), dot, replicas.now_ms);
+            replicas.sent[0].0.extend(update);
         }
     }
     output

@@ -33,6 +33,7 @@ pub struct ImportedUser {
     pub password_hash: Option<Bytes>,
     pub roles: BTreeSet<String>,
     pub homes: BTreeSet<String>,
+    pub acl: String,
 }
 
 /// Checks the permissions for a command and returns the name of the user. The name is empty for a node, and for
@@ -85,6 +86,12 @@ impl AuthChange<'_> {
             AuthCommand::RoleRevokePermission { role, keyspace, range } => {
                 self.role_revoke_permission(role, (keyspace, range))?;
             }
+            AuthCommand::UserSetAcl { revision, .. } if *revision != self.auth.revision => {
+                return Err(Refusal::AuthRevisionOld);
+            }
+            AuthCommand::UserSetAcl { name, password_hash, acl, .. } => {
+                self.user_set_acl(name, password_hash.as_ref(), acl)?;
+            }
             AuthCommand::UserSetHomes { name, homes } => self.user_set_homes(name, homes)?,
         }
         Ok(Outcome::Done)
@@ -122,6 +129,7 @@ impl AuthChange<'_> {
             since,
             roles: BTreeSet::new(),
             homes: BTreeSet::new(),
+            acl: String::new(),
         };
         self.set_user(name, Some(user));
         Ok(())
@@ -154,6 +162,20 @@ impl AuthChange<'_> {
         Ok(())
     }
 
+    fn user_set_acl(&mut self, name: &str, password_hash: Option<&Bytes>, acl: &str) -> Result<(), Refusal> {
+        if self.auth.user(name).is_none() {
+            self.user_add(name, password_hash)?;
+        }
+        let was = self.auth.users[name].clone();
+        let mut user = User { password_hash: password_hash.cloned(), acl: acl.to_owned(), ..was.clone() };
+        let revision = self.move_auth_revision();
+        if user.password_hash != was.password_hash || user.is_disabled() {
+            user.since = revision;
+        }
+        self.set_user(name, Some(user));
+        Ok(())
+    }
+
     fn user_grant_role(&mut self, name: &str, role: &str) -> Result<(), Refusal> {
         let mut user = self.auth.user(name).ok_or(Refusal::UserNotFound)?.clone();
         // The root role need not exist to be granted.
@@ -161,6 +183,10 @@ impl AuthChange<'_> {
             return Err(Refusal::RoleNotFound);
         }
         if user.roles.insert(role.to_owned()) {
+            if role == ROOT {
+                // No rule restricts this role, so that nobody can lock out the last administrator.
+                user.acl.clear();
+            }
             self.move_auth_revision();
             self.set_user(name, Some(user));
         }
@@ -256,11 +282,11 @@ impl AuthChange<'_> {
             permissions.dedup_by(|a, b| a.id() == b.id());
             self.set_role(&name, Some(Role { permissions }));
         }
-        for ImportedUser { name, password_hash, roles, homes } in users {
+        for ImportedUser { name, password_hash, roles, homes, acl } in users {
             if name.is_empty() || self.auth.user(&name).is_some() {
                 return None;
             }
-            let user = User { password_hash, since: revision, roles, homes };
+            let user = User { password_hash, since: revision, roles, homes, acl };
             self.set_user(&name, Some(user));
         }
         Some(())

@@ -107,8 +107,9 @@ layout! {
         10 = RoleGrantPermission { role, permission },
         11 = RoleRevokePermission { role, range, keyspace },
         12 = UserSetHomes { name, homes },
+        13 = UserSetAcl { name, password_hash, acl, revision },
     }
-    struct User { since, password_hash, roles, homes }
+    struct User { since, password_hash, roles, homes, acl }
     struct Role { permissions }
     struct Permission { access, range, keyspace }
     enum Access: "access" {

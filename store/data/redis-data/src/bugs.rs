@@ -1,6 +1,7 @@
 //! The known bugs of this crate, which tests [inject](mod@quorate_types::bug) to prove that they find them.
 
 quorate_types::bugs! {
+    GUESS_COUNTS, "guess-counts", "A script across shards ends with a guessed reply for a large key.";
     // Cross-shard transactions.
     READ_KEYS_UNLOCKED, "read-keys-unlocked", "A cross-shard transaction does not lock the keys that it only reads or watches.";
     FLUSH_UNLOCKED, "flush-unlocked", "A shard that has prepared a flush does not lock its keys.";

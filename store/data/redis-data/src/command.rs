@@ -3,9 +3,11 @@
 //! Other errors are found during the evaluation, because Redis' order of checks decides which error a client gets.
 
 use crate::argument::{is, printed};
+use crate::call::{Rehearsal, RemoteCall};
 use crate::commands::sort::reads_computed_keys;
 use crate::failure::Failure;
 use crate::rights::Rights;
+use crate::slot::has_tag;
 use crate::spec::{Group, Keys, Run, Script, Spec};
 use crate::table;
 use bytes::Bytes;
@@ -30,6 +32,8 @@ pub struct Command {
     pub(crate) touches: bool,
     /// What its script may access. `None`: everything.
     pub(crate) rights: Option<Arc<Rights>>,
+    /// Set if a script in another shard relies on its reply.
+    pub(crate) rehearsal: Option<Arc<Rehearsal>>,
 }
 
 /// What a router knows about a command.
@@ -45,6 +49,8 @@ pub(crate) enum Mode {
     /// It is the first one of a transaction that a connection has made of several. The encoding has other flags in
     /// the two bits below its value.
     Merged = 16,
+    /// A blocking command that takes nothing. It replies with `true` when a key of this shard could serve it.
+    Probe = 17,
 }
 
 /// The resource that a node lacks to store more data.
@@ -114,7 +120,13 @@ impl Command {
             mode: Mode::Plain,
             touches: true,
             rights: None,
+            rehearsal: None,
         })
+    }
+
+    /// The same command with other arguments, whose number must be valid.
+    pub(crate) fn with_arguments(&self, arguments: Vec<Bytes>) -> Command {
+        Command { arguments, rights: self.rights.clone(), rehearsal: None, ..*self }
     }
 
     /// If it runs a script, the commands in it that may add data are refused. Unlike other commands, a script must run
@@ -186,6 +198,41 @@ impl Command {
     #[inline]
     pub fn reads_computed_keys(&self) -> bool {
         matches!(self.spec.name, "sort" | "sort_ro") && reads_computed_keys(&self.arguments)
+    }
+
+    /// Whether it is no script, but can use keys in other slots than those that it names. A renamed leaderboard can
+    /// have its players anywhere.
+    #[must_use]
+    pub fn may_reach_other_slots(&self) -> bool {
+        let may_be_spread = || !has_tag(&self.arguments[1]) && !has_tag(&self.arguments[2]);
+        self.reads_computed_keys() || matches!(self.spec.name, "rename" | "renamenx") && may_be_spread()
+    }
+
+    /// Whether it has its reply from [`Dataset::rehearse`](crate::Dataset::rehearse).
+    #[must_use]
+    pub fn is_rehearsed(&self) -> bool {
+        self.rehearsal.is_some()
+    }
+
+    pub(crate) fn to_call(&self) -> RemoteCall {
+        RemoteCall {
+            database: self.database,
+            arguments: self.arguments.clone(),
+            rehearsal: self.rehearsal.as_deref().cloned(),
+        }
+    }
+
+    /// The command of a call. `None` if it is invalid.
+    #[must_use]
+    pub fn of_call(call: RemoteCall) -> Option<Command> {
+        let command = Command::parse(call.arguments, call.database).ok()?;
+        Some(Command { rehearsal: call.rehearsal.map(Arc::new), ..command })
+    }
+
+    /// The database and the first key, which is empty if there is none.
+    #[must_use]
+    pub fn database_key(&self) -> (u16, Bytes) {
+        (self.database, self.first_key().cloned().unwrap_or_default())
     }
 
     /// Whether it has keys, and a read of them uses no others except the scores of leaderboards.

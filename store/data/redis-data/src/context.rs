@@ -64,6 +64,7 @@ impl<'a> View<'a> {
 
     /// The entry of a key. This does not count as a use of the key.
     pub(crate) fn peek(&self, key: &[u8]) -> Option<Entry<'a>> {
+        self.dataset.scope().note_use(self.database, key);
         let entry = self.dataset.live(self.database, key, self.now);
         if let Some(Content::Packed(_, content)) = entry.map(|entry| entry.record.body.open().content) {
             // Searching a packed value, or changing it, reads all of it.

@@ -292,8 +292,17 @@ impl Dataset {
         self.write_limits.undo(to.entry_len_bytes);
     }
 
+    /// The number of messages that [`Dataset::take_published`] would return.
+    #[must_use]
+    pub fn published_count(&self) -> u64 {
+        self.published.count()
+    }
+
     /// Does `work`, and undoes all its changes.
-    pub(crate) fn tentatively<T>(&mut self, work: impl FnOnce(&mut Dataset) -> T) -> T {
+    ///
+    /// # Panics
+    /// If recording is off.
+    pub fn tentatively<T>(&mut self, work: impl FnOnce(&mut Dataset) -> T) -> T {
         let before = self.savepoint();
         // The work can write keys of other shards. An export would send them as deleted.
         let mut export = self.export.take();
@@ -479,6 +488,10 @@ impl Dataset {
     /// How far the wall clock is ahead of the time that commands are evaluated with.
     pub(crate) fn ahead_ms(&self) -> i64 {
         self.clock.ahead_ms()
+    }
+
+    pub(crate) fn clock(&mut self) -> &mut WallClock {
+        &mut self.clock
     }
 
     pub(crate) fn script_time_us(&mut self, now: UnixMs) -> i64 {

@@ -15,7 +15,7 @@ pub struct Version {
     /// The number of its last change, or of the last change that shares its counter.
     pub(crate) number: u64,
     /// Whether the key existed.
-    pub(crate) is_there: bool,
+    pub is_there: bool,
 }
 
 /// Where a key is in its database. Removing a key moves the last one of its bucket.

@@ -97,6 +97,11 @@ impl Dataset {
     #[must_use]
     pub fn read(&self, now: UnixMs, seed: u64, command: &Command) -> Reply {
         let Run::Read(read) = command.spec.run else { panic!("`{}` does not only read", command.spec.name) };
+        if self.scope().is_limited()
+            && let Some(refusal) = self.size_refusal(command)
+        {
+            return refusal;
+        }
         self.state().uses().begin(now.0, seed);
         let database = command.database;
         let arguments = &command.arguments[..];
@@ -326,7 +331,23 @@ impl Dataset {
         }
     }
 
+    #[inline]
     pub(crate) fn run(
+        &mut self,
+        now: UnixMs,
+        seed: u64,
+        command: &Command,
+        effects: &mut Vec<Effect>,
+    ) -> BlockingResult {
+        if self.scope().is_limited() || command.is_rehearsed() {
+            self.run_in_shard(now, seed, command, effects)
+        } else {
+            self.run_here(now, seed, command, effects)
+        }
+    }
+
+    /// Runs a command on the values that this dataset has.
+    pub(crate) fn run_here(
         &mut self,
         now: UnixMs,
         seed: u64,
@@ -355,16 +376,7 @@ impl Dataset {
                 let view = View { counts: true, ..edit.view() };
                 respond(&view, command.spec, read).map(BlockingResult::Done)
             }
-            Run::Write(write) => {
-                let response = write(&mut edit);
-                let is_leaderboard = may_be_leaderboard(command.spec, &response);
-                let response = if is_leaderboard {
-                    leaderboard::evaluate(&mut edit, command.spec, write)
-                } else {
-                    response
-                };
-                response.map(BlockingResult::Done)
-            }
+            Run::Write(write) => run_write(&mut edit, command, write).map(BlockingResult::Done),
             Run::Script(Script::Function { only_reads }) => {
                 // An undo does not restore the variables of its library, so it must not be tried first.
                 edit.budget().expect(UNKNOWN_STEPS)?;
@@ -394,6 +406,23 @@ impl Dataset {
             self.notify(Some(command), &effects[first..]);
         }
         tried.unwrap_or_else(|failure| BlockingResult::Done(command.reply_to(failure)))
+    }
+}
+
+#[inline]
+fn run_write(
+    edit: &mut Edit<'_>,
+    command: &Command,
+    write: fn(&mut Edit<'_>) -> CommandResult,
+) -> CommandResult {
+    if command.rights.is_some() {
+        return leaderboard::without_declaring(edit, command.keys().last(), write);
+    }
+    let response = write(edit);
+    if may_be_leaderboard(command.spec, &response) {
+        leaderboard::evaluate(edit, command.spec, write)
+    } else {
+        response
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! A command that writes also returns existing data, so it needs both rights. One without keys concerns whole
 //! databases, and needs them for all keys. So does one that reads keys whose names depend on data. Channels have the
-//! rights of keys with the same names.
+//! rights of keys with the same names, unless the user has rules for them.
 
 use crate::argument::is;
 use crate::command::Command;
@@ -23,9 +23,18 @@ const CARRIED_SPANS_MAX: usize = 64;
 /// Why a user may not run a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Denial {
-    /// It needs the rights for all keys.
+    /// It is forbidden, or needs the rights for all keys.
     Command,
     Key,
+}
+
+impl Command {
+    /// Whether [`Rights::restrict`] can change it.
+    #[must_use]
+    #[inline]
+    pub fn may_need_rights(&self) -> bool {
+        self.runs_script() || matches!(self.spec.name, "rename" | "renamenx" | "restore")
+    }
 }
 
 impl Spans {
@@ -46,6 +55,9 @@ impl Rights {
     /// # Errors
     /// The reason, if not.
     pub fn permit(&self, command: &Command) -> Result<(), Denial> {
+        if !self.denied.is_empty() && !self.may_run_command(command) {
+            return Err(Denial::Command);
+        }
         let writes = !command.only_reads();
         let has_no_keys = command.keys().next().is_none();
         let is_open = command.runs_script() || command.lists_keys() || stores_script(command);
@@ -64,22 +76,41 @@ impl Rights {
         is_permitted.then_some(()).ok_or(if has_no_keys { Denial::Command } else { Denial::Key })
     }
 
+    fn may_run_command(&self, command: &Command) -> bool {
+        let name = command.spec.name.as_bytes();
+        // Only commands with subcommands have no flags.
+        match command.arguments.get(1).filter(|_| command.spec.flags == 0) {
+            Some(subcommand) => self.may_run(&[name, b"|", &subcommand.to_ascii_lowercase()].concat()),
+            None => self.may_run(name),
+        }
+    }
+
     /// The scores of a new leaderboard are in keys that start with `NAME@`, and are deleted with it.
     fn may_declare(&self, command: &Command) -> bool {
         !declares_leaderboard(command.spec.name, &command.arguments)
-            || command.keys().all(|name| {
-                let scores = [&name[..], b"@"].concat();
-                self.read.contains_prefix(&scores) && self.write.contains_prefix(&scores)
-            })
+            || command.keys().all(|name| self.has_scores(name))
+    }
+
+    fn has_scores(&self, name: &[u8]) -> bool {
+        let scores = [name, b"@"].concat();
+        self.read.contains_prefix(&scores) && self.write.contains_prefix(&scores)
     }
 
     /// If the command runs a script, that may only do what these rights permit. It may not flush, because only the
     /// front end can record that in the audit log.
     pub fn restrict(&self, command: &mut Command) {
         if command.runs_script() {
-            let rights =
-                Rights { read: self.read.carried_by(command), write: self.write.carried_by(command) };
+            let rights = Rights {
+                read: self.read.carried_by(command),
+                write: self.write.carried_by(command),
+                channels: self.channels.clone(),
+                denied: self.denied.clone(),
+            };
             command.rights = Some(rights.into());
+        } else if command.may_need_rights() && command.keys().last().is_some_and(|key| !self.has_scores(key))
+        {
+            // Only the leader knows whether the value is a leaderboard.
+            command.rights = Some(Rights::default().into());
         }
     }
 
@@ -92,6 +123,12 @@ impl Rights {
         }
     }
 
+    /// Whether the user may read all keys that begin with `prefix`.
+    #[must_use]
+    pub fn may_read_prefix(&self, prefix: &[u8]) -> bool {
+        self.read.contains_prefix(prefix)
+    }
+
     /// Whether the user may receive the messages of a topic. A pattern needs the right for all names that start like
     /// it.
     #[must_use]
@@ -99,7 +136,14 @@ impl Rights {
         let is_pattern = topic.kind == Kind::Pattern;
         let literal = topic.name.iter().take_while(|byte| !is_pattern || !b"*?[\\".contains(byte)).count();
         let mut name = &topic.name[..literal];
-        if name.starts_with(NOTIFICATIONS) || (is_pattern && NOTIFICATIONS.starts_with(name)) {
+        let shows_keys = name.starts_with(NOTIFICATIONS) || (is_pattern && NOTIFICATIONS.starts_with(name));
+        if let Some(channels) = &self.channels {
+            let is_listed = if is_pattern { channels.contains_prefix(name) } else { channels.contains(name) };
+            if !is_listed || !shows_keys {
+                return is_listed;
+            }
+        }
+        if shows_keys {
             // Notifications about one key need the right for it, all others for all keys.
             let key = name.strip_prefix(b"__keyspace@").and_then(|rest| {
                 let end = rest.windows(3).position(|part| part == b"__:")?;

@@ -1,15 +1,18 @@
 //! The encoding of requests to shards and of their responses: followers forward them to the leader.
 
 use crate::cache_budget::CacheShare;
+use crate::call::{Rehearsal, RemoteCall};
 use crate::command::{Command, Mode, ResourceLimit};
 use crate::entry::Version;
 use crate::pubsub::{Message, PeerMessage};
-use crate::refusal::Refusal;
+use crate::refusal::{Lacking, Refusal};
 use crate::request::Watched;
 use crate::rights::Rights;
 use crate::shard_request::{
-    BarrierRequest, CrossShardTransaction, Decision, DryRun, LockId, ShardRequest, ShardResponse, Step, Vote,
+    BarrierRequest, CrossShardTransaction, Decision, DryRun, DryRunInput, LockId, ShardRequest,
+    ShardResponse, Step, Vote,
 };
+use crate::wall_clock::FrozenClock;
 use quorate_resp::{Double, Reply};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, encode_list};
 use quorate_types::layout;
@@ -29,14 +32,20 @@ layout! {
         8 = Prepare { id, waits, step, lock },
         9 = Finish { id, commits, cause },
         10 = Query { id },
-        11 = ReadValues { watched, keys, len_max_bytes },
-        12 = DryRun { values, commands, seed },
+        11 = ReadValues { watched, keys, value_max_bytes, len_max_bytes },
+        12 = DryRun(input),
         13 = Barrier(request),
         14 = Lock { id, keys, duration_ms },
         15 = Unlock { id },
         16 = Shrink(share),
         17 = Transfer(request),
+        18 = Rehearse { watched, commands },
     }
+    struct DryRunInput { values, large, rehearsed, commands, seed, clock }
+    struct RemoteCall { database, arguments, rehearsal }
+    struct Lacking { keys, calls, clock }
+    struct Rehearsal { at_ms, seed, reply as one_reply, has_effects }
+    struct FrozenClock { now_ms, time_us }
     enum BarrierRequest: "request for a backup" {
         1 = Begin { backup },
         2 = Resume { upto },
@@ -74,6 +83,7 @@ layout! {
         3 = MissingScript(name),
         4 = Error(error as one_reply),
         5 = Moved { range_end, returned },
+        6 = Incomplete(lacking),
     }
     enum Vote: "vote" {
         1 = Prepared(replies as replies),
@@ -117,6 +127,8 @@ pub(crate) mod messages {
 const HAS_RIGHTS: u64 = 1 << (u16::BITS + 4);
 /// Set if the reads of a command do not count for eviction.
 const NO_TOUCH: u64 = HAS_RIGHTS << 1;
+/// Set if a rehearsal follows. The bit below belongs to the mode.
+const IS_REHEARSED: u64 = NO_TOUCH << 2;
 
 /// One number, then the arguments. The number has 16 bits for the database, 2 for the resource limit, 2 for the mode,
 /// and `HAS_RIGHTS`.
@@ -125,9 +137,11 @@ impl Codec for Command {
         let resource_limit = self.resource_limit.map_or(0, |resource_limit| resource_limit as u64);
         let number = ((self.mode as u64) << 2 | resource_limit) << u16::BITS | u64::from(self.database);
         let number = if self.touches { number } else { number | NO_TOUCH };
+        let number = if self.is_rehearsed() { number | IS_REHEARSED } else { number };
         out.put_varint(if self.rights.is_some() { number | HAS_RIGHTS } else { number });
         encode_list(&self.arguments, out);
         self.rights.iter().for_each(|rights| Rights::encode(rights, out));
+        self.rehearsal.iter().for_each(|rehearsal| Rehearsal::encode(rehearsal, out));
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
@@ -137,13 +151,17 @@ impl Codec for Command {
         if number & HAS_RIGHTS != 0 {
             command.rights = Some(input.read::<Rights>()?.into());
         }
+        if number & IS_REHEARSED != 0 {
+            command.rehearsal = Some(input.read::<Rehearsal>()?.into());
+        }
         command.touches = number & NO_TOUCH == 0;
-        command.mode = match (number & !(HAS_RIGHTS | NO_TOUCH)) >> (u16::BITS + 2) {
+        command.mode = match (number & !(HAS_RIGHTS | NO_TOUCH | IS_REHEARSED)) >> (u16::BITS + 2) {
             0 => Mode::Plain,
             1 => Mode::Searched,
             2 => Mode::Silent,
             3 => Mode::Redirectable,
             16 => Mode::Merged,
+            17 => Mode::Probe,
             _ => return Err(DecodeError::Invalid { field: "mode of a command" }),
         };
         match number >> u16::BITS & 3 {
@@ -331,10 +349,16 @@ mod tests {
             Request::Barrier(BarrierRequest::Read { barrier: LogIndex(300), reader: u64::MAX, chunk: 2 }),
             Request::Barrier(BarrierRequest::End { backup: u64::MAX }),
             Request::Shrink(crate::CacheShare(300)),
-            Request::DryRun { values: in_mode(Mode::Silent), commands: in_mode(Mode::Searched), seed: 7 },
+            Request::DryRun(Box::new(crate::DryRunInput {
+                values: in_mode(Mode::Silent),
+                commands: in_mode(Mode::Searched),
+                ..Default::default()
+            })),
+            Request::Rehearse { watched: watched(), commands: in_mode(Mode::Probe) },
             Request::ReadValues {
                 watched: watched(),
                 keys: vec![(9, Bytes::from_static(b"k"))],
+                value_max_bytes: 30,
                 len_max_bytes: 300,
             },
         ] {

@@ -4,13 +4,17 @@ use bytes::Bytes;
 use quorate_types::layout;
 
 /// A first key, and the key after the last one if there is an end.
-type Span = (Bytes, Option<Bytes>);
+pub type Span = (Bytes, Option<Bytes>);
 
 /// What a user may do in one keyspace. By default, nothing.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rights {
     pub(crate) read: Spans,
     pub(crate) write: Spans,
+    /// `None`: channels have the rights of keys with the same names.
+    pub(crate) channels: Option<Spans>,
+    /// The commands that the user may not run, each between two spaces. A subcommand is written as `script|flush`.
+    pub(crate) denied: Bytes,
 }
 
 /// Sorted. They neither overlap nor touch.
@@ -18,11 +22,25 @@ pub struct Rights {
 pub(crate) struct Spans(pub(crate) Vec<Span>);
 
 layout! {
-    struct Rights { read, write }
+    struct Rights { read, write, channels, denied }
     struct Spans(spans)
 }
 
 impl Spans {
+    fn of(mut spans: Vec<Span>) -> Spans {
+        spans.sort_unstable();
+        let mut merged: Vec<Span> = Vec::new();
+        for (first, end) in spans {
+            match merged.last_mut() {
+                Some((_, last)) if last.as_ref().is_none_or(|last| first <= *last) => {
+                    *last = last.take().zip(end).map(|(last, end)| last.max(end));
+                }
+                _ => merged.push((first, end)),
+            }
+        }
+        Spans(merged)
+    }
+
     /// The end of the span that contains `key`, if there is such a span.
     fn end_after(&self, key: &[u8]) -> Option<Option<&Bytes>> {
         // etcd has no empty key, so its permission for all keys begins after it.
@@ -31,7 +49,7 @@ impl Spans {
         end.as_ref().is_none_or(|end| *key < **end).then_some(end.as_ref())
     }
 
-    fn contains(&self, key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.end_after(key).is_some()
     }
 
@@ -50,7 +68,34 @@ impl Rights {
     /// The rights to read and to write these keys. The spans of each list are sorted, and neither overlap nor touch.
     #[must_use]
     pub fn new([read, write]: [Vec<Span>; 2]) -> Rights {
-        Rights { read: Spans(read), write: Spans(write) }
+        Rights { read: Spans(read), write: Spans(write), ..Rights::default() }
+    }
+
+    /// Adds keys to read and keys to write, in any order.
+    pub fn grant(&mut self, read: &[Span], write: &[Span]) {
+        self.read = Spans::of([&self.read.0, read].concat());
+        self.write = Spans::of([&self.write.0, write].concat());
+    }
+
+    /// Permits only these channels.
+    pub fn set_channels(&mut self, channels: Vec<Span>) {
+        self.channels = Some(Spans::of(channels));
+    }
+
+    /// Forbids these commands and subcommands, such as `script|flush`. Their names are in lowercase.
+    pub fn deny(&mut self, names: &[&str]) {
+        self.denied = if names.is_empty() { Bytes::new() } else { format!(" {} ", names.join(" ")).into() };
+    }
+
+    /// Whether the user may run the command or subcommand with this name, in lowercase.
+    #[must_use]
+    pub fn may_run(&self, name: &[u8]) -> bool {
+        self.denied.is_empty() || memchr::memmem::find(&self.denied, &[b" ", name, b" "].concat()).is_none()
+    }
+
+    #[must_use]
+    pub fn may_publish(&self, channel: &[u8]) -> bool {
+        self.channels.as_ref().unwrap_or(&self.write).contains(channel)
     }
 
     /// The rights for everything.
@@ -65,10 +110,12 @@ impl Rights {
         self.read.is_all() && (!writes || self.write.is_all())
     }
 
-    /// Whether the user may access no key.
+    /// Whether the user may access no key and no channel.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.read.0.is_empty() && self.write.0.is_empty()
+        self.read.0.is_empty()
+            && self.write.0.is_empty()
+            && self.channels.as_ref().is_none_or(|channels| channels.0.is_empty())
     }
 
     #[must_use]
@@ -76,7 +123,7 @@ impl Rights {
         self.read.contains(key)
     }
 
-    /// Whether the user may write a key, or publish to a channel.
+    /// Whether the user may write a key.
     #[must_use]
     pub fn may_write(&self, key: &[u8]) -> bool {
         self.write.contains(key)

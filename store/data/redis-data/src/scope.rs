@@ -1,9 +1,11 @@
 //! The keys that a dataset is responsible for, if it is a shard of a keyspace.
 
+use crate::call::RemoteCall;
 use crate::refusal::Refusal;
-use crate::slot::{has_tag, slot};
+use crate::slot::{SLOTS, has_tag, slot};
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
 /// The keys that scripts can use. The default is all keys.
@@ -11,9 +13,37 @@ use std::ops::RangeInclusive;
 pub(crate) struct KeyScope {
     slots: Option<RangeInclusive<u16>>,
     /// The keys of a dry run. They can belong to other shards, so they replace the slots.
-    named_keys: Option<BTreeSet<(u16, Bytes)>>,
+    dry_run: Option<Box<DryRunKeys>>,
     /// The first thing that a script has lacked.
     missing: Option<Refusal>,
+}
+
+/// A database and a key.
+pub(crate) type Key = (u16, Bytes);
+
+/// A run is stopped after this many guesses. The next one continues with their true replies.
+const GUESSES_MAX: usize = 8_192;
+
+/// What a dry run knows about keys, and what it has lacked so far.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct DryRunKeys {
+    /// The dataset has their true values.
+    pub copied: BTreeSet<Key>,
+    pub large: BTreeMap<Key, Calls>,
+    /// Keys that a command has used although they are not copied.
+    pub lacking: RefCell<BTreeSet<Key>>,
+    /// The number of commands on large keys without a rehearsed reply.
+    pub guesses: usize,
+    /// Whether such a command is being evaluated.
+    pub is_in_call: bool,
+}
+
+/// The commands on a large key.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Calls {
+    /// The rehearsed ones that may follow. It is emptied when another command comes.
+    pub expected: VecDeque<RemoteCall>,
+    pub made: Vec<RemoteCall>,
 }
 
 impl KeyScope {
@@ -25,12 +55,37 @@ impl KeyScope {
         self.slots.as_ref()
     }
 
-    pub(crate) fn set_named_keys(&mut self, keys: Option<BTreeSet<(u16, Bytes)>>) {
-        self.named_keys = keys;
+    pub(crate) fn dry_run(&mut self) -> &mut Option<Box<DryRunKeys>> {
+        &mut self.dry_run
+    }
+
+    /// A command reads or changes the value of this key.
+    #[inline]
+    pub(crate) fn note_use(&self, database: u16, key: &[u8]) {
+        if let Some(keys) = &self.dry_run {
+            keys.note_use(database, key);
+        }
+    }
+
+    pub(crate) fn is_large(&self, key: &Key) -> bool {
+        self.dry_run.as_ref().is_some_and(|keys| keys.large.contains_key(key) && !keys.copied.contains(key))
+    }
+
+    /// Whether this is a dry run whose result cannot count.
+    pub(crate) fn is_guessing(&self) -> bool {
+        self.guesses() > 0
+    }
+
+    pub(crate) fn has_guessed_enough(&self) -> bool {
+        self.guesses() >= GUESSES_MAX
+    }
+
+    fn guesses(&self) -> usize {
+        self.dry_run.as_ref().map_or(0, |keys| keys.guesses + keys.lacking.borrow().len())
     }
 
     pub(crate) fn is_dry_run(&self) -> bool {
-        self.named_keys.is_some()
+        self.dry_run.is_some()
     }
 
     /// Notes what a script lacks. Later scripts of its transaction do not count, because they miss its changes.
@@ -49,29 +104,26 @@ impl KeyScope {
 
     /// Whether some keys are elsewhere.
     pub(crate) fn is_limited(&self) -> bool {
-        self.slots.is_some() || self.named_keys.is_some()
+        self.slots.is_some() || self.dry_run.is_some()
     }
 
-    pub(crate) fn contains(&self, database: u16, key: &Bytes) -> bool {
-        match &self.named_keys {
-            Some(named) => named.contains(&(database, key.clone())),
-            None => self.slots().is_none_or(|slots| slots.contains(&slot(key))),
-        }
+    /// Whether a key is in the slots of this shard.
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        self.slots().is_none_or(|slots| slots.contains(&slot(key)))
+    }
+
+    /// Whether other shards exist.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.slots().is_some_and(|slots| *slots != (0..=SLOTS - 1))
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::{KeyScope, slot};
-
-    #[test]
-    fn named_keys_replace_the_slots() {
-        let allowed = |scope: &KeyScope| ["a", "b"].map(|key| scope.contains(0, &key.into()));
-        let mut scope = KeyScope::default();
-        assert_eq!(allowed(&scope), [true, true]);
-        scope.set_slots(Some(slot(b"a")..=slot(b"a")));
-        assert_eq!(allowed(&scope), [true, false]);
-        scope.set_named_keys(Some([(0, "b".into())].into()));
-        assert_eq!(allowed(&scope), [false, true]);
+impl DryRunKeys {
+    #[cold]
+    fn note_use(&self, database: u16, key: &[u8]) {
+        let key = (database, Bytes::copy_from_slice(key));
+        if !self.is_in_call && !self.copied.contains(&key) {
+            self.lacking.borrow_mut().insert(key);
+        }
     }
 }

@@ -223,6 +223,12 @@ pub(crate) fn run(
         edit.budget().allocate(reply.memory_bytes())?;
         Ok(reply)
     })
+    .inspect_err(|error| {
+        // Its commands on large keys cannot be undone alone.
+        if edit.dataset.scope().is_dry_run() && !edit.dataset.scope().is_guessing() {
+            edit.dataset.scope_mut().note_missing(Refusal::Error(error.clone()));
+        }
+    })
 }
 
 /// Restrictions for the commands of a script.
@@ -270,14 +276,25 @@ impl Host for Commands {
     }
 
     fn has_given_up(&self) -> bool {
-        !self.missing.is_empty() || self.dataset.budget().check().is_err()
+        !self.missing.is_empty()
+            || self.dataset.scope().has_guessed_enough()
+            || self.dataset.budget().check().is_err()
+    }
+
+    fn is_guessing(&self) -> bool {
+        self.dataset.scope().is_guessing()
     }
 
     fn permits(&self, arguments: &[Bytes]) -> bool {
         let Some(spec) = table::find(&arguments[0]) else {
             let publishes = is(&arguments[0], "publish") || is(&arguments[0], "spublish");
             let channel = arguments.get(1).filter(|_| publishes);
-            return self.rules.rights.iter().zip(channel).all(|(rights, channel)| rights.may_write(channel));
+            return self
+                .rules
+                .rights
+                .iter()
+                .zip(channel)
+                .all(|(rights, channel)| rights.may_publish(channel));
         };
         Command::new(spec, arguments.to_vec(), self.database)
             .ok()
@@ -303,13 +320,14 @@ impl Commands {
             return reply;
         };
         let is_allowed = spec.flags & NOSCRIPT == 0 && spec.group != Group::Script;
-        let Ok(command) = Command::new(spec, arguments, self.database) else { return wrong_count() };
+        let Ok(mut command) = Command::new(spec, arguments, self.database) else { return wrong_count() };
         if !is_allowed {
             return not_allowed();
         }
         if let Some(denial) = self.denial(&command) {
             return Reply::error(denial);
         }
+        self.rules.rights.iter().for_each(|rights| rights.restrict(&mut command));
         if self.rules.only_reads && !spec.only_reads() {
             return only_reads();
         }
@@ -360,8 +378,10 @@ impl Commands {
     /// The error if a key of this command, or of an earlier one, is in another shard.
     fn lacks_keys(&mut self, command: &Command) -> Option<Reply> {
         let scope = self.dataset.scope();
-        if scope.is_limited() && self.missing.is_empty() {
-            let missing = command.keys().filter(|key| !scope.contains(command.database, key));
+        // A dry run continues, to find more of them.
+        if scope.is_partial() && !scope.is_dry_run() && self.missing.is_empty() {
+            let missing =
+                command.keys().filter(|key| !scope.contains(key) || command.may_reach_other_slots());
             self.missing.extend(missing.map(|key| (command.database, key.clone())));
         }
         (!self.missing.is_empty()).then(missing_keys)
@@ -377,6 +397,9 @@ impl Commands {
     /// Executes a command that needs no data.
     fn call_server(&mut self, arguments: &[Bytes]) -> Reply {
         let name = arguments[0].to_ascii_lowercase();
+        if self.rules.rights.as_ref().is_some_and(|rights| !rights.may_run(&name)) {
+            return Reply::error("NOPERM the user has no permissions for a command in this script");
+        }
         match (&name[..], &arguments[1..]) {
             (b"ping", []) => Reply::Status(Bytes::from_static(b"PONG")),
             (b"ping" | b"echo", [text]) => Reply::Bulk(text.clone()),
@@ -392,7 +415,7 @@ impl Commands {
             },
             (b"publish" | b"spublish", [_, _]) if self.rules.only_reads => only_reads(),
             (b"publish" | b"spublish", [channel, _])
-                if self.rules.rights.as_ref().is_some_and(|rights| !rights.may_write(channel)) =>
+                if self.rules.rights.as_ref().is_some_and(|rights| !rights.may_publish(channel)) =>
             {
                 Reply::error("NOPERM the user has no permissions for a channel in this script")
             }
@@ -423,9 +446,9 @@ fn all_shards(scope: &KeyScope, command: &Command) -> Option<Reply> {
             return Some(Reply::error("ERR a leaderboard with SHARDS must be created outside of scripts"));
         }
     }
-    (scope.is_limited() && (command.keys().next().is_none() || command.reads_computed_keys())).then(|| {
+    (scope.is_limited() && command.keys().next().is_none()).then(|| {
         let name = command.spec.name.to_uppercase();
-        Reply::error(format!("ERR '{name}' concerns all shards of this keyspace: use it outside of scripts"))
+        Reply::error(format!("ERR '{name}' concerns all shards of this keyspace: use it outside of scripts (docs/reference/limits.md)"))
     })
 }
 

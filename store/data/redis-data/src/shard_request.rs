@@ -8,6 +8,7 @@ use crate::refusal::Refusal;
 use crate::request::Watched;
 use crate::spec::Group;
 use crate::transfer::{TransferRequest, TransferResponse};
+use crate::wall_clock::FrozenClock;
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_types::{LogIndex, ShardSet, VersionVector};
@@ -41,10 +42,18 @@ pub enum ShardRequest {
     Lock { id: LockId, keys: Vec<(u16, Bytes)>, duration_ms: u64 },
     /// Releases a lock: `Done`.
     Unlock { id: LockId },
-    /// Reads whole values, if no watched key has changed and they are not larger than this: `Values`.
-    ReadValues { watched: Vec<Watched>, keys: Vec<(u16, Bytes)>, len_max_bytes: usize },
+    /// Reads whole values, if no watched key has changed: `Values`. It leaves out those from `value_max_bytes` on, and
+    /// those with which the sum would exceed `len_max_bytes`.
+    ReadValues {
+        watched: Vec<Watched>,
+        keys: Vec<(u16, Bytes)>,
+        value_max_bytes: usize,
+        len_max_bytes: usize,
+    },
+    /// Evaluates commands and undoes them, if no watched key has changed: `Values`, with the rehearsed commands.
+    Rehearse { watched: Vec<Watched>, commands: Vec<Command> },
     /// Evaluates commands with the `Values` of any shards, without changing a key: `DryRun`.
-    DryRun { values: Vec<Command>, commands: Vec<Command>, seed: u64 },
+    DryRun(Box<DryRunInput>),
 
     /// Commits a transaction in several shards. This shard is the last of them, and coordinates: `Committed`.
     Coordinate(Box<CrossShardTransaction>),
@@ -84,7 +93,7 @@ pub struct CrossShardTransaction {
     pub steps: BTreeMap<usize, Step>,
     /// Whether nothing is done if any command fails.
     pub aborts_on_error: bool,
-    /// The router's locks on its keys.
+    /// Set for an optimistic attempt: the router's locks on its keys, if it has any.
     pub lock: Option<LockId>,
 }
 
@@ -149,6 +158,32 @@ pub enum ShardResponse {
     Transfer(TransferResponse),
 }
 
+/// Commands, and what a router knows about their keys.
+#[derive(Clone, PartialEq, Default, Debug)]
+pub struct DryRunInput {
+    /// For each key with a small value or none, a command that brings it into its current state.
+    pub values: Vec<Command>,
+    /// The databases and keys whose values have stayed in their shards.
+    pub large: Vec<(u16, Bytes)>,
+    /// Commands on those, with their replies.
+    pub rehearsed: Vec<Command>,
+    pub commands: Vec<Command>,
+    pub seed: u64,
+    /// That of the first run.
+    pub clock: Option<FrozenClock>,
+}
+
+impl DryRunInput {
+    /// The approximate encoded size.
+    #[must_use]
+    pub fn len_bytes(&self) -> usize {
+        [&self.values, &self.rehearsed, &self.commands]
+            .into_iter()
+            .map(|list| rehearsed_len_bytes(list))
+            .sum()
+    }
+}
+
 /// What commands would do.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DryRun {
@@ -180,12 +215,18 @@ pub enum Decision {
 
 impl Step {
     pub(crate) fn len_bytes(&self) -> usize {
-        watched_len_bytes(&self.watched) + commands_len_bytes(&self.commands)
+        watched_len_bytes(&self.watched) + rehearsed_len_bytes(&self.commands)
     }
 }
 
 fn commands_len_bytes(commands: &[Command]) -> usize {
     commands.iter().map(Command::len_bytes).sum()
+}
+
+/// The size of commands, with the replies that they carry.
+fn rehearsed_len_bytes(commands: &[Command]) -> usize {
+    let rehearsals = commands.iter().filter_map(|command| command.rehearsal.as_ref());
+    commands_len_bytes(commands) + rehearsals.map(|rehearsal| rehearsal.reply.len_bytes()).sum::<usize>()
 }
 
 fn watched_len_bytes(watched: &[Watched]) -> usize {
@@ -255,9 +296,8 @@ impl ShardRequest {
             }
             ShardRequest::Requeue { reply, .. } => reply.len_bytes(),
             ShardRequest::ReadValues { watched, .. } => 2 * watched_len_bytes(watched),
-            ShardRequest::DryRun { values, commands, .. } => {
-                commands_len_bytes(values) + commands_len_bytes(commands)
-            }
+            ShardRequest::DryRun(input) => input.len_bytes(),
+            ShardRequest::Rehearse { commands, .. } => rehearsed_len_bytes(commands),
             ShardRequest::Coordinate(transaction) => transaction.steps.values().map(Step::len_bytes).sum(),
             ShardRequest::Prepare { step, .. } => step.len_bytes(),
             ShardRequest::Session { request, .. } => request.len_bytes(),
@@ -283,9 +323,10 @@ impl ShardRequest {
     #[must_use]
     pub fn client_commands(&self) -> Option<Box<dyn Iterator<Item = &Command> + '_>> {
         Some(match self {
-            ShardRequest::Commands(commands)
-            | ShardRequest::Transaction { commands, .. }
-            | ShardRequest::DryRun { commands, .. } => Box::new(commands.iter()),
+            ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
+                Box::new(commands.iter())
+            }
+            ShardRequest::DryRun(input) => Box::new(input.commands.iter()),
             ShardRequest::Prepare { step, .. } => Box::new(step.commands.iter()),
             ShardRequest::Coordinate(transaction) => {
                 Box::new(transaction.steps.values().flat_map(|step| &step.commands))
@@ -293,6 +334,7 @@ impl ShardRequest {
             ShardRequest::Requeue { .. }
             | ShardRequest::Watch(_)
             | ShardRequest::Lock { .. }
+            | ShardRequest::Rehearse { .. }
             | ShardRequest::ReadValues { .. } => Box::new(std::iter::empty()),
             ShardRequest::Session { request, .. } => return request.client_commands(),
             ShardRequest::Unlock { .. }
@@ -308,20 +350,20 @@ impl ShardRequest {
     /// Whether it runs or loads scripts, which can take long.
     #[must_use]
     pub fn runs_scripts(&self) -> bool {
-        match self {
-            ShardRequest::Commands(commands)
-            | ShardRequest::Transaction { commands, .. }
-            | ShardRequest::DryRun { commands, .. } => {
-                commands.iter().any(|command| command.spec().group == Group::Script)
-            }
-            _ => false,
-        }
+        let commands = match self {
+            ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => commands,
+            ShardRequest::DryRun(input) => &input.commands,
+            _ => return false,
+        };
+        commands.iter().any(|command| command.spec().group == Group::Script)
     }
 
     /// Whether a second execution changes nothing that a client can see.
     #[must_use]
     pub fn can_repeat(&self) -> bool {
-        let only_read = |commands: &[Command]| commands.iter().all(|command| command.spec().only_reads());
+        let only_read = |commands: &[Command]| {
+            commands.iter().all(|command| command.spec().only_reads() || command.is_probe())
+        };
         match self {
             ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
                 only_read(commands)
@@ -335,6 +377,7 @@ impl ShardRequest {
             ShardRequest::Watch(_)
             | ShardRequest::Lock { .. }
             | ShardRequest::Unlock { .. }
+            | ShardRequest::Rehearse { .. }
             | ShardRequest::ReadValues { .. }
             | ShardRequest::DryRun { .. }
             | ShardRequest::Finish { .. }
@@ -373,7 +416,7 @@ impl ShardResponse {
                 refusal.len_bytes()
             }
             ShardResponse::Watching(watched) => watched_len_bytes(watched),
-            ShardResponse::Values(values) => commands_len_bytes(values),
+            ShardResponse::Values(values) => rehearsed_len_bytes(values),
             ShardResponse::DryRun(result) => result.len_bytes(),
             ShardResponse::Committed(shards) => shards.iter().map(|replies| sum(replies)).sum(),
             ShardResponse::Rows { rows, .. } => rows.len(),
@@ -404,6 +447,6 @@ impl DryRun {
     pub(crate) fn len_bytes(&self) -> usize {
         let messages = self.messages.iter().map(|message| message.channel.len() + message.payload.len());
         self.replies.iter().map(Reply::len_bytes).chain(messages).sum::<usize>()
-            + commands_len_bytes(&self.changes)
+            + rehearsed_len_bytes(&self.changes)
     }
 }

@@ -62,6 +62,11 @@ pub fn has_tag(key: &[u8]) -> bool {
     tag(key).is_some()
 }
 
+/// Whether a name in braces is the tag of a key that begins with this name.
+pub(crate) fn can_be_tag(name: &[u8]) -> bool {
+    !name.is_empty() && memchr::memchr2(b'{', b'}', name).is_none()
+}
+
 fn tag(key: &[u8]) -> Option<&[u8]> {
     memchr::memchr(b'{', key).and_then(|open| {
         let rest = &key[open + 1..];

@@ -10,7 +10,7 @@
 //! expected type.
 
 use crate::argument::{behind_option, stream_keys};
-use crate::command::Command;
+use crate::command::{Command, Mode};
 use crate::commands::pop::timeout;
 use crate::commands::stream::{LAST, ReadArguments, only_stream};
 use crate::dataset::Dataset;
@@ -63,6 +63,52 @@ impl Command {
     pub fn may_wait(&self) -> bool {
         let is_always = !matches!(self.spec.keys, Keys::Streams);
         self.spec.may_wait() && (is_always || behind_option(&self.arguments, "block").is_some())
+    }
+
+    /// The keys whose elements the command takes. For a move, this is only the first one.
+    pub fn awaited_keys(&self) -> impl Iterator<Item = &Bytes> {
+        let count = if matches!(self.spec.keys, Keys::Every { last: 2, .. }) { 1 } else { usize::MAX };
+        self.keys().take(count)
+    }
+
+    /// The command with `key` as its only key.
+    #[must_use]
+    pub fn only_for(&self, key: &Bytes) -> Command {
+        let arguments = &self.arguments;
+        let one = || std::iter::once(key.clone());
+        let narrowed = match self.spec.keys {
+            Keys::Every { last: -2, .. } => {
+                arguments[..1].iter().cloned().chain(one()).chain(arguments.last().cloned()).collect()
+            }
+            Keys::Counted(at) => {
+                let (head, rest) = arguments.split_at(usize::from(at));
+                let options = rest[1 + self.keys().count()..].iter().cloned();
+                head.iter().cloned().chain([Bytes::from_static(b"1"), key.clone()]).chain(options).collect()
+            }
+            Keys::Streams => only_stream(arguments, key),
+            _ => arguments.clone(),
+        };
+        self.with_arguments(narrowed)
+    }
+
+    /// Whether it pops from the first of its keys that has elements.
+    #[must_use]
+    pub fn takes_from_first_key(&self) -> bool {
+        matches!(
+            self.spec.name,
+            "blpop" | "brpop" | "bzpopmin" | "bzpopmax" | "blmpop" | "bzmpop" | "lmpop" | "zmpop"
+        )
+    }
+
+    /// A command that blocks as this one does on the keys of its shard, but takes nothing. Its reply is `true`.
+    #[must_use]
+    pub fn probe(&self) -> Command {
+        Command { mode: Mode::Probe, ..self.clone() }
+    }
+
+    #[must_use]
+    pub fn is_probe(&self) -> bool {
+        self.mode == Mode::Probe
     }
 
     /// The streams that it reads from their end (`$`): the positions of their keys and ids.
@@ -211,10 +257,14 @@ impl Waiting {
         while let Some((database, key)) = ready.pop_front() {
             for queue_key in self.queues_at(database, Some(&key)) {
                 let mut last = 0;
+                let mut wakeups = wakeups(dataset, &queue_key);
                 while let Some(arrival) = self.next_at(&queue_key, last, dataset, now) {
                     last = arrival;
                     let Waiter { client, command } = &self.waiters[&arrival];
                     let client = *client;
+                    if command.is_probe() && wakeups.next().is_none() {
+                        continue;
+                    }
                     // Each reader of a stream gets a copy of the new entries. Together, the copies are limited like the
                     // replies to one request. Many small ones also need a new measurement.
                     let copies = queue_key.2 == Group::Stream && queue_key.3.is_none();
@@ -223,12 +273,12 @@ impl Waiting {
                     let evaluated = if is_full {
                         Evaluated::without_effects(NODE_FULL.clone().into())
                     } else if queue_key.3.is_some() {
-                        read_as_consumer(dataset, now, seeds.next_u64(), &only_for(command, &key))
+                        read_as_consumer(dataset, now, seeds.next_u64(), &command.only_for(&key))
                     } else if !copies && command.keys().all(|key| dataset.state().is_free(key)) {
                         // As in Redis, an earlier key of the command comes first, also with an error.
                         dataset.evaluate(now, seeds.next_u64(), command)
                     } else {
-                        dataset.evaluate(now, seeds.next_u64(), &only_for(command, &key))
+                        dataset.evaluate(now, seeds.next_u64(), &command.only_for(&key))
                     };
                     match (&evaluated.outcome, &queue_key) {
                         (Outcome::Reply(reply), _) => {
@@ -281,7 +331,7 @@ impl Waiting {
             let Waiter { client, command } = &self.waiters[&arrival];
             // The command finds the reason itself.
             let served =
-                Served { client: *client, evaluated: dataset.evaluate(now, 0, &only_for(command, &key)) };
+                Served { client: *client, evaluated: dataset.evaluate(now, 0, &command.only_for(&key)) };
             self.leave(served.client);
             served
         };
@@ -302,6 +352,16 @@ impl Waiting {
     }
 }
 
+/// One item for each probe that this key may end. The others would only compete for its elements. If a woken client
+/// takes nothing, they find the element when their routers probe again.
+fn wakeups(dataset: &Dataset, (database, key, ..): &QueueKey) -> std::ops::RangeInclusive<usize> {
+    0..=match dataset.get(*database, key).map(|held| held.value) {
+        Some(Value::List(list)) => list.len(),
+        Some(Value::SortedSet(set)) => set.len(),
+        _ => usize::MAX,
+    }
+}
+
 /// Evaluates `XREADGROUP` again. If it keeps waiting, nothing is logged, so its attempt must leave no trace.
 fn read_as_consumer(dataset: &mut Dataset, now: UnixMs, seed: u64, command: &Command) -> Evaluated {
     let served = dataset.atomically(|dataset| match dataset.evaluate(now, seed, command) {
@@ -311,38 +371,15 @@ fn read_as_consumer(dataset: &mut Dataset, now: UnixMs, seed: u64, command: &Com
     served.unwrap_or_else(|outcome| Evaluated { outcome, effects: Vec::new() })
 }
 
-/// The keys whose elements the command takes. For a move, this is only the first one.
-fn awaited(command: &Command) -> impl Iterator<Item = &Bytes> {
-    let count = if matches!(command.spec.keys, Keys::Every { last: 2, .. }) { 1 } else { usize::MAX };
-    command.keys().take(count)
-}
-
 fn queues(command: &Command) -> impl Iterator<Item = QueueKey> {
     let readers = match command.spec.keys {
         Keys::Streams => ReadArguments::parse(&command.arguments).ok().and_then(|read| read.group),
         _ => None,
     };
     let readers = readers.map(|[group, _]| group.clone());
-    awaited(command).map(move |key| (command.database, key.clone(), command.spec.group, readers.clone()))
-}
-
-/// The command with `key` as its only key.
-fn only_for(command: &Command, key: &Bytes) -> Command {
-    let arguments = &command.arguments;
-    let one = || std::iter::once(key.clone());
-    let narrowed = match command.spec.keys {
-        Keys::Every { last: -2, .. } => {
-            arguments[..1].iter().cloned().chain(one()).chain(arguments.last().cloned()).collect()
-        }
-        Keys::Counted(at) => {
-            let (head, rest) = arguments.split_at(usize::from(at));
-            let options = rest[1 + command.keys().count()..].iter().cloned();
-            head.iter().cloned().chain([Bytes::from_static(b"1"), key.clone()]).chain(options).collect()
-        }
-        Keys::Streams => only_stream(arguments, key),
-        _ => arguments.clone(),
-    };
-    Command { arguments: narrowed, ..command.clone() }
+    command
+        .awaited_keys()
+        .map(move |key| (command.database, key.clone(), command.spec.group, readers.clone()))
 }
 
 #[cfg(test)]

@@ -13,7 +13,28 @@ pub(crate) struct WallClock {
     unread_us: i64,
 }
 
+/// The time of all dry runs of one attempt. Otherwise, a script that writes the time would never repeat its commands.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FrozenClock {
+    pub(crate) now_ms: i64,
+    /// What `TIME` returns first.
+    pub(crate) time_us: i64,
+}
+
 impl WallClock {
+    /// Reserves a few readings, which no other script gets.
+    pub(crate) fn freeze(&mut self, now: UnixMs) -> FrozenClock {
+        const READINGS: i64 = 16;
+        let time_us = self.read_us(now);
+        self.unread_us = time_us.saturating_add(READINGS);
+        FrozenClock { now_ms: now.0, time_us }
+    }
+
+    /// Sets the next reading, and returns the previous one.
+    pub(crate) fn replace_next(&mut self, time_us: i64) -> i64 {
+        std::mem::replace(&mut self.unread_us, time_us)
+    }
+
     pub(crate) fn set_ahead(&mut self, ahead_ms: i64) {
         self.ahead_ms = ahead_ms;
     }

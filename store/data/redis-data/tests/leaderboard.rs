@@ -76,7 +76,11 @@ fn name(player: u8) -> String {
 fn with_ties_by_time_a_leaderboard_is_in_one_shard() {
     let mut sut = Sut { leader: Dataset::new(1), replica: Dataset::new(1), now: UnixMs(0) };
     sut.leader.set_slots(Some(0..=16_383));
-    let refused = sut.execute("LB.CREATE weekly TIES time");
+    assert_eq!(sut.execute("LB.CREATE weekly TIES time"), Reply::OK);
+    sut.execute("LB.ADD weekly ONCE {id} 1 ann");
+    let slots: Vec<u16> = sut.leader.keys(0, sut.now).map(quorate_redis_data::slot).collect();
+    assert_eq!(slots, [quorate_redis_data::slot(b"weekly"); 4]);
+    let refused = sut.execute("LB.CREATE weekly} TIES time");
     assert!(format!("{refused:?}").contains("'{weekly}'"), "{refused:?}");
     assert_eq!(sut.execute("LB.CREATE {weekly} TIES time"), Reply::OK);
 }

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use quorate_redis_data::{
-    Command, Dataset, Evaluated, Outcome, ResourceLimit, STEPS_MAX, Supervisor, UnixMs,
+    Command, Dataset, DryRunInput, Evaluated, Outcome, ResourceLimit, STEPS_MAX, Supervisor, UnixMs,
 };
 use quorate_resp::Reply;
 use quorate_table::{Batch, MemoryTables, Tables};
@@ -335,7 +335,11 @@ fn scripts_follow_what_is_undone() {
     dataset.retract(before);
     assert!(!has(&dataset, &name(text)) && !dataset.lacks_script(&command(&["EVAL", text, "0"])));
     let commands = [command(&["EVAL", text, "0"]), command(&["EVAL", "no Lua", "0"])];
-    let response = dataset.dry_run(UnixMs(0), 7, &[], &commands, usize::MAX);
+    let response = dataset.dry_run(
+        UnixMs(0),
+        &DryRunInput { commands: commands.to_vec(), ..DryRunInput::default() },
+        usize::MAX,
+    );
     assert!(response.is_ok() && !has(&dataset, &name(text)));
     assert_eq!(dataset.store_scripts(UnixMs(0), &commands).len(), 1);
     assert!(has(&dataset, &name(text)));

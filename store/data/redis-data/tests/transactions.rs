@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use quorate_redis_data::{
-    Command, Dataset, Effect, Evaluated, Eviction, EvictionPolicy, Outcome, Transaction, TransactionId,
-    UnixMs, Version,
+    Command, Dataset, DryRunInput, Effect, Evaluated, Eviction, EvictionPolicy, Outcome, Transaction,
+    TransactionId, UnixMs, Version,
 };
 use quorate_resp::{Reply, split_inline};
 use quorate_table::{Batch, MemoryTables, Tables};
@@ -280,10 +280,16 @@ fn a_stream_remembers_its_messages_in_other_shards() {
     evaluate(&mut source, 5, "XADD s IDMP p old * f v");
     evaluate(&mut source, 5, "EXPIRE s 1000");
     let keys = [(0, "s".into()), (0, "t".into())];
-    let values = source.read_values(UnixMs(60_005), &keys, usize::MAX).unwrap();
+    let values = source.read_values(UnixMs(60_005), &keys, usize::MAX, usize::MAX).unwrap();
     runner.record();
     let commands = ["XADD s IDMP p old * f v", "XADD s IDMP p new * f v", "COPY s t"].map(command);
-    let result = runner.dry_run(UnixMs(7), 0, &values, &commands, usize::MAX).unwrap();
+    let result = runner
+        .dry_run(
+            UnixMs(7),
+            &DryRunInput { values, commands: commands.into(), ..DryRunInput::default() },
+            usize::MAX,
+        )
+        .unwrap();
     assert_eq!(result.replies[0], Reply::Bulk("5-0".into()));
     result.changes.iter().for_each(|change| drop(target.evaluate(UnixMs(500_000), 0, change)));
     let mut reply = |now, line: &str| target.evaluate(UnixMs(now), 0, &command(line)).outcome;
@@ -302,7 +308,7 @@ fn a_stream_remembers_its_messages_in_other_shards() {
 fn only_streams_are_restored_with_messages() {
     let mut dataset = Dataset::new(1);
     evaluate(&mut dataset, 0, "SET k v");
-    let values = dataset.read_values(UnixMs(0), &[(0, "k".into())], usize::MAX).unwrap();
+    let values = dataset.read_values(UnixMs(0), &[(0, "k".into())], usize::MAX, usize::MAX).unwrap();
     let arguments = [values[0].arguments(), &split_inline(b"IDMP p m 1-1 0").unwrap()].concat();
     let outcome = dataset.evaluate(UnixMs(0), 0, &Command::parse(arguments, 0).unwrap()).outcome;
     assert_eq!(outcome, Outcome::Reply(Reply::error("ERR syntax error")));

@@ -58,6 +58,7 @@ fn user_message(name: &str, user: &User) -> authpb::User {
         password: user.password_hash.clone().unwrap_or_default(),
         roles: user.roles.iter().cloned().collect(),
         homes: user.homes.iter().cloned().collect(),
+        acl: user.acl.clone(),
         options: Some(authpb::UserAddOptions { no_password: user.password_hash.is_none() }),
     }
 }
@@ -92,6 +93,7 @@ impl Backup {
                 password_hash: (!no_password).then_some(user.password),
                 roles: user.roles.into_iter().collect(),
                 homes: user.homes.into_iter().collect(),
+                acl: user.acl,
             });
         }
         Ok(auth)

@@ -50,8 +50,8 @@ pub enum ChangeError {
     #[error("job {0} has not ended yet, and continues: `quorate job show {0}` shows what it waits for")]
     JobRunning(JobId),
     #[error(
-        "with `replicas`, leaderboard \"{name}\" in database {number} would stop working, so nothing was changed: save \
-         its scores, remove it with LB.DROP, and create it again with `SHARDS 16` or with a {{tag}} in its name"
+        "with `replicas`, leaderboard \"{name}\" in database {number} would stop working, so nothing was changed: \
+         RENAME it, so that its name has no braces or a whole {{tag}}"
     )]
     BreaksLeaderboard { name: String, number: u16 },
     #[error("a disk of the cluster is almost full, so no keyspace was created: free space, and try again")]

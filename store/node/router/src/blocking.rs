@@ -2,14 +2,19 @@
 //!
 //! **Problem:** a client can disconnect at the moment when it is served. **Invariant:** then the element that was taken
 //! for it returns to its list, sorted set or stream.
+//!
+//! **Keys in several shards:** only one of them may serve the command. So it waits with a *probe* in each, which takes
+//! nothing. When one responds, the command runs as a transaction that does not block. An element that it has moved
+//! to another shard stays there.
 
-use crate::context::{Context, unexpected};
+use crate::context::{Context, Stop, unexpected};
 use crate::fan_out::Outcome;
 use crate::interface::{CallId, Effect, Warning};
 use crate::plan;
-use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse};
+use crate::transaction::Transaction;
+use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse, Watched};
 use quorate_resp::Reply;
-use quorate_types::RequestFailure;
+use quorate_types::{CollectMap, RequestFailure, ShardSet};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -19,7 +24,6 @@ const REQUEUE_ATTEMPTS_MAX: u32 = 300;
 const REQUEUE_PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) struct Blocking {
-    shard: usize,
     command: Command,
     is_unblocked: bool,
     is_disconnected: bool,
@@ -29,30 +33,33 @@ pub(crate) struct Blocking {
 /// What the current round is for.
 enum BlockingRound {
     Begin,
-    /// The shard is chosen.
-    Planned,
+    /// The command has no `$` left.
+    Resolved,
     /// Replaces `$` in a read of streams with their last IDs, so that the command misses nothing after a new leader
     /// gets it.
-    LastEntries,
+    LastEntries(Box<Transaction>),
+    /// The only shard has the command.
     Waiting(CallId),
+    /// Finds the first key that exists.
+    Choosing,
+    Taking(Box<Transaction>),
+    Probing(Vec<CallId>),
     Requeue(Requeue),
 }
 
 impl Blocking {
     pub fn new(command: Command) -> Blocking {
-        Blocking {
-            shard: 0,
-            command,
-            is_unblocked: false,
-            is_disconnected: false,
-            state: BlockingRound::Begin,
-        }
+        Blocking { command, is_unblocked: false, is_disconnected: false, state: BlockingRound::Begin }
     }
 
     pub fn unblock(&mut self, context: &mut Context<'_>) {
-        if let (BlockingRound::Waiting(call), false) = (&self.state, self.is_unblocked) {
-            context.out.push(Effect::Cancel(*call));
-        }
+        let calls = match &self.state {
+            _ if self.is_unblocked => &[],
+            BlockingRound::Waiting(call) => std::slice::from_ref(call),
+            BlockingRound::Probing(calls) => calls,
+            _ => &[],
+        };
+        context.out.extend(calls.iter().copied().map(Effect::Cancel));
         self.is_unblocked = true;
     }
 
@@ -60,7 +67,7 @@ impl Blocking {
     pub fn disconnect(&mut self, context: &mut Context<'_>) -> bool {
         self.is_disconnected = true;
         self.unblock(context);
-        matches!(self.state, BlockingRound::Waiting(_) | BlockingRound::Requeue(_))
+        matches!(self.state, BlockingRound::Waiting(_) | BlockingRound::Requeue(_) | BlockingRound::Taking(_))
     }
 
     /// Returns the reply for the client.
@@ -69,35 +76,51 @@ impl Blocking {
             BlockingRound::Begin if self.is_unblocked => return Poll::Ready(Ok(Reply::NullArray)),
             BlockingRound::Begin => {
                 context.refresh_shards();
-                match plan::blocking(context.shards(), &self.command) {
-                    Ok(shard) => self.shard = shard,
-                    Err(refusal) => return Poll::Ready(Ok(refusal)),
-                }
-                BlockingRound::Planned
-            }
-            BlockingRound::Planned => match self.command.last_entries() {
-                commands if commands.is_empty() => self.wait(context),
-                commands => {
+                context.blocks_until(&self.command);
+                match self.command.last_entries() {
+                    commands if commands.is_empty() => BlockingRound::Resolved,
                     // The leader executes every transaction, whatever level the keyspace has.
-                    context.send(self.shard, ShardRequest::Transaction { watched: Vec::new(), commands });
-                    BlockingRound::LastEntries
+                    commands => BlockingRound::LastEntries(transaction(context, Vec::new(), commands)),
                 }
-            },
-            BlockingRound::LastEntries => match context.take_outcome()? {
-                ShardResponse::Refused(Refusal::Moved { .. }) => BlockingRound::Begin,
-                response => {
-                    if let ShardResponse::Replies(replies) = response
-                        && let [Reply::Array(entries)] = &replies[..]
-                    {
-                        self.command.read_after(entries);
-                    }
-                    self.wait(context)
+            }
+            BlockingRound::LastEntries(transaction) => {
+                if let Reply::Array(entries) = ready!(transaction.advance(context))? {
+                    self.command.read_after(&entries);
                 }
+                BlockingRound::Resolved
+            }
+            BlockingRound::Resolved => self.begin(context),
+            BlockingRound::Choosing => match context.take_responses() {
+                Ok(responses) => self.choose(context, responses),
+                Err(Stop::Refused(Refusal::Moved { .. })) => BlockingRound::Begin,
+                Err(Stop::Refused(refusal)) => return Poll::Ready(Ok(refusal.reply())),
+                // As a command in one shard does, it waits for the next leader.
+                Err(Stop::Failed(RequestFailure::NotApplied)) => self.probe(context),
+                Err(Stop::Failed(failure)) => return Poll::Ready(Err(failure)),
             },
+            BlockingRound::Taking(transaction) => match ready!(transaction.advance(context)).map(taken) {
+                // An earlier key has changed.
+                Ok(None) => BlockingRound::Begin,
+                Ok(Some(Reply::Null | Reply::NullArray)) | Err(RequestFailure::NotApplied) => {
+                    self.probe(context)
+                }
+                Ok(Some(reply)) if self.is_disconnected && self.command.has_taken(&reply) => {
+                    BlockingRound::Requeue(Requeue::new(&self.command, reply))
+                }
+                Ok(Some(reply)) => return Poll::Ready(Ok(reply)),
+                Err(failure) => return Poll::Ready(Err(failure)),
+            },
+            BlockingRound::Probing(calls) => {
+                context.out.extend(calls.drain(..).map(Effect::Cancel));
+                if let Some(end) = self.after_probes(context) {
+                    return Poll::Ready(end);
+                }
+                BlockingRound::Begin
+            }
             BlockingRound::Waiting(_) => match context.take_outcome().map(only_reply) {
                 Ok(None) => BlockingRound::Begin,
                 Ok(Some(reply)) if self.is_disconnected && self.command.has_taken(&reply) => {
-                    BlockingRound::Requeue(Requeue::new(self.command.clone(), reply))
+                    BlockingRound::Requeue(Requeue::new(&self.command, reply))
                 }
                 // With an integer, the leader has put the element back.
                 Ok(Some(Reply::Integer(_))) | Err(RequestFailure::NotApplied) if self.is_unblocked => {
@@ -114,11 +137,79 @@ impl Blocking {
         Poll::Pending
     }
 
-    fn wait(&self, context: &mut Context<'_>) -> BlockingRound {
+    fn begin(&self, context: &mut Context<'_>) -> BlockingRound {
         assert!(!self.is_disconnected, "no further element is taken for a client that has disconnected");
-        let call = context.send(self.shard, ShardRequest::Commands(vec![self.command.clone()]));
-        context.out.extend(self.is_unblocked.then_some(Effect::Cancel(call)));
-        BlockingRound::Waiting(call)
+        let commands = vec![self.command.clone()];
+        if context.shards().are_together(self.command.keys()) {
+            let call = context
+                .send(plan::first_shard(context.shards(), &[], &commands), ShardRequest::Commands(commands));
+            context.out.extend(self.is_unblocked.then_some(Effect::Cancel(call)));
+            BlockingRound::Waiting(call)
+        } else if self.command.takes_from_first_key() {
+            context.watch(self.command.database_keys());
+            BlockingRound::Choosing
+        } else {
+            BlockingRound::Taking(transaction(context, Vec::new(), commands))
+        }
+    }
+
+    /// Pops from the first key that exists, unless one before it changes. That key itself is not watched, so its
+    /// consumers do not conflict.
+    fn choose(&self, context: &mut Context<'_>, responses: Vec<ShardResponse>) -> BlockingRound {
+        let versions = responses.into_iter().flat_map(plan::watched);
+        let mut versions = versions.map(|version| (version.key.clone(), version)).collect_map();
+        let mut empty = Vec::new();
+        for watched in self.command.keys().filter_map(|key| versions.remove(key)) {
+            if watched.version.is_there {
+                return BlockingRound::Taking(transaction(
+                    context,
+                    empty,
+                    vec![self.command.only_for(&watched.key)],
+                ));
+            }
+            empty.push(watched);
+        }
+        self.probe(context)
+    }
+
+    fn probe(&self, context: &mut Context<'_>) -> BlockingRound {
+        if self.is_unblocked {
+            return BlockingRound::Begin;
+        }
+        let shards: ShardSet = self.command.awaited_keys().map(|key| context.shards().of(key)).collect();
+        let calls = shards
+            .iter()
+            .map(|shard| context.send(shard, ShardRequest::Commands(vec![self.command.probe()])))
+            .collect();
+        context.end_round_with(|_| true);
+        BlockingRound::Probing(calls)
+    }
+
+    /// The outcome, unless the command looks at its keys again.
+    fn after_probes(&self, context: &mut Context<'_>) -> Option<Outcome> {
+        for call in context.take_calls() {
+            match call.outcome.map(only_reply) {
+                Ok(Some(error @ Reply::Error(_))) => return Some(Ok(error)),
+                Ok(_) | Err(RequestFailure::NotApplied) => {}
+                Err(failure) => return Some(Err(failure)),
+            }
+        }
+        (context.blocks_until(&self.command) <= context.now).then_some(Ok(Reply::NullArray))
+    }
+}
+
+fn transaction(context: &Context<'_>, watched: Vec<Watched>, commands: Vec<Command>) -> Box<Transaction> {
+    let plan = plan::transaction(context.shards(), &watched, &commands)
+        .expect("with leaders, named keys have a plan");
+    Box::new(Transaction::multi(plan, watched, commands))
+}
+
+/// The reply to the only command of a transaction. `None` if a watched key has changed.
+fn taken(reply: Reply) -> Option<Reply> {
+    match reply {
+        Reply::Array(mut replies) => replies.pop(),
+        Reply::NullArray => None,
+        error => Some(error),
     }
 }
 
@@ -135,13 +226,35 @@ fn only_reply(response: ShardResponse) -> Option<Reply> {
 pub(crate) struct Requeue {
     command: Command,
     reply: Reply,
+    /// What is put back afterward, in other shards.
+    others: Vec<(Command, Reply)>,
     attempts: u32,
     is_sent: bool,
 }
 
 impl Requeue {
-    pub fn new(command: Command, reply: Reply) -> Requeue {
-        Requeue { command, reply, attempts: 0, is_sent: false }
+    pub fn new(command: &Command, reply: Reply) -> Requeue {
+        // The reply names the keys, which select the shards.
+        let of_stream = |stream: &(Reply, Reply)| match &stream.0 {
+            Reply::Bulk(key) => Some((command.only_for(key), Reply::Table(vec![stream.clone()]))),
+            _ => None,
+        };
+        let mut others = match &reply {
+            Reply::Array(taken) if let Some(Reply::Bulk(key)) = taken.first() => {
+                vec![(command.only_for(key), reply.clone())]
+            }
+            Reply::Table(streams) => streams.iter().filter_map(of_stream).collect(),
+            _ => Vec::new(),
+        };
+        let (command, reply) = others.pop().unwrap_or_else(|| (command.clone(), reply));
+        Requeue { command, reply, others, attempts: 0, is_sent: false }
+    }
+
+    fn next_key(&mut self) -> Poll<()> {
+        let Some(next) = self.others.pop() else { return Poll::Ready(()) };
+        (self.command, self.reply) = next;
+        self.attempts = 0;
+        Poll::Pending
     }
 
     pub fn advance(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -159,7 +272,7 @@ impl Requeue {
         let failure = match context.take_outcome().map(only_reply) {
             // A leader that was replaced returns the element. So does a shard that was split.
             Ok(Some(reply)) if self.command.has_taken(&reply) => RequestFailure::NoLeader,
-            Ok(_) => return Poll::Ready(()),
+            Ok(_) => return self.next_key(),
             Err(failure) => failure,
         };
         let may_pass = matches!(
@@ -172,6 +285,6 @@ impl Requeue {
             return Poll::Pending;
         }
         context.out.push(Effect::Warn(Warning::ElementLost(failure)));
-        Poll::Ready(())
+        self.next_key()
     }
 }

@@ -18,6 +18,8 @@ const GRACE: Duration = Duration::from_millis(500);
 const MOVED_PAUSE: Duration = Duration::from_millis(5);
 /// With a shorter bound, it costs too much to keep all shards ready for stale reads.
 const REFRESHED_STALENESS_MIN: Duration = Duration::from_secs(1);
+/// A command that blocks on several shards looks at its keys at least this often.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const NEVER: Time = Time(u64::MAX);
 
 /// Why requests to shards have no result.
@@ -198,16 +200,21 @@ impl Context<'_> {
         Rng::new(Rng::new(self.routing.seed ^ self.round.next_id).next_u64() ^ self.now.0).next_u64()
     }
 
+    /// When a blocking command times out. The first call starts its timeout.
+    pub fn blocks_until(&mut self, command: &Command) -> Time {
+        let end = command.timeout_ms().map_or(NEVER, |ms| self.now + Duration::from_millis(ms));
+        *self.round.blocks_until.get_or_insert(end)
+    }
+
     /// Adds a request to the round.
     pub fn send(&mut self, shard: usize, body: ShardRequest) -> CallId {
         let ShardMap { is_sharded, have_leaders, .. } = self.shards();
         // Without a leader, no command blocks or runs scripts.
-        let (deadline, may_take_long) = match body.waiting().filter(|_| have_leaders).map(Command::timeout_ms)
-        {
-            Some(None) => (NEVER, true),
-            Some(Some(ms)) => {
-                (*self.round.blocks_until.get_or_insert(self.now + Duration::from_millis(ms)), true)
+        let (deadline, may_take_long) = match body.waiting().filter(|_| have_leaders) {
+            Some(command) if command.is_probe() => {
+                (self.blocks_until(command).min(self.now + PROBE_INTERVAL), false)
             }
+            Some(command) => (self.blocks_until(command), true),
             None => (self.now + self.routing.timeout, have_leaders && body.runs_scripts()),
         };
         // The shard responds to these in any case. Once a script has begun, it may take as long as it needs.

@@ -109,14 +109,15 @@ fn msetex_parts(command: &Command) -> Option<(&[Bytes], &[Bytes])> {
 
 pub(crate) fn cross_slot() -> Reply {
     Reply::error(
-        "CROSSSLOT Keys in request don't hash to the same slot: put the same {tag} into the names of all keys",
+        "CROSSSLOT Keys in request don't hash to the same slot: put the same {tag} into the names of all keys \
+         (docs/reference/limits.md)",
     )
 }
 
 /// The error of a command that would read keys of other shards.
-pub(crate) fn computed_keys_refusal(command: &Command) -> Option<Reply> {
-    let text = "ERR BY and GET read keys of other shards of this keyspace: sort in the client instead";
-    command.reads_computed_keys().then(|| Reply::error(text))
+pub(crate) fn computed_keys_refusal(shards: ShardMap, command: &Command) -> Option<Reply> {
+    let text = "ERR BY and GET read keys of other shards of this keyspace: sort in the client (docs/reference/limits.md)";
+    (!shards.have_leaders && command.reads_computed_keys()).then(|| Reply::error(text))
 }
 
 /// The error if one shard cannot execute a command by itself.
@@ -124,7 +125,7 @@ pub(crate) fn refusal(shards: ShardMap, command: &Command) -> Option<Reply> {
     if !shards.is_sharded {
         return None;
     }
-    computed_keys_refusal(command).or_else(|| (!shards.are_together(command.keys())).then(cross_slot))
+    computed_keys_refusal(shards, command).or_else(|| (!shards.are_together(command.keys())).then(cross_slot))
 }
 
 /// The commands for one shard.

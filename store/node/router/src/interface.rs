@@ -16,11 +16,16 @@ use std::time::Duration;
 /// The memory for the replies to commands that arrived together, if the node has enough.
 const REPLIES_MAX_BYTES: usize = 768 << 20;
 
+/// To copy and to log a value of this size costs about as much as another dry run.
+const COPIED_MAX_BYTES: usize = 4 << 10;
+
 /// What all routers of a keyspace share on one node.
 pub struct Routing {
     pub(crate) shards: KnownShards,
     pub(crate) timeout: Duration,
     pub(crate) seed: u64,
+    /// Larger values stay in their shards during a dry run.
+    pub copied_max_bytes: usize,
     meter: Option<Arc<dyn MemoryMeter>>,
     pub(crate) histograms: RankHistograms,
     /// When all shards last got a stale read, in ns. 0: never.
@@ -43,6 +48,7 @@ impl Routing {
             shards: KnownShards::new(shards),
             timeout,
             seed,
+            copied_max_bytes: COPIED_MAX_BYTES,
             meter,
             histograms: RankHistograms::default(),
             refreshed_at: AtomicU64::new(0),

@@ -11,7 +11,6 @@
 //! | `plan`, `transaction`, `commit` | `MULTI`, and a command with keys in several shards |
 //! | `strict` | `EXEC.STRICT`, which does nothing if a command fails |
 //! | `optimistic` | commands and scripts that need the values of several shards at once |
-//! | `element_move` | `LMOVE` and similar commands, without copying whole values |
 //! | `script_search` | `EVALSHA` of a script that another shard has |
 //! | `blocking` | `BLPOP` and similar commands, and their elements if the client disconnects |
 //! | `leaderboard` | leaderboards whose players are in several shards |
@@ -38,7 +37,6 @@ pub mod bugs;
 mod commit;
 mod context;
 mod coverage_points;
-mod element_move;
 mod fan_out;
 mod interface;
 mod leaderboard;

@@ -11,7 +11,8 @@
 //! After a change, the steps begin again, and step 1 also *locks* the keys, one shard after the other. Other writers
 //! then wait, so nothing starves. A lock is only in the memory of a leader, and ends by itself.
 //!
-//! A script can use keys that it does not declare. Then step 3 names them, and the steps begin again with these keys.
+//! Step 3 can lack keys that a script does not declare, and replies to commands on large values, which step 2 has left
+//! in their shards. Then the steps 1 and 2 add these, and step 3 runs again (ADR 59).
 //!
 //! For an [`ElementMove`], step 2 reads only what decides it, and the router does step 3 itself.
 //!
@@ -25,19 +26,25 @@
 use crate::commit::{Commit, Reads};
 use crate::context::{Context, Stop, unexpected};
 use crate::coverage_points;
-use crate::element_move::{Decision, ElementMove};
 use crate::interface::Effect;
 use crate::{plan, script_search};
-use quorate_redis_data::{Command, DryRun, LockId, Refusal, ShardRequest, ShardResponse, Watched};
+use quorate_redis_data::{
+    Command, DryRun, DryRunInput, ElementMove, Lacking, LockId, MoveDecision, Refusal, ShardRequest,
+    ShardResponse, WHOLE_VALUES_MAX_BYTES, Watched, too_large,
+};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, CollectMap, RequestFailure, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 
-/// How many keys a script can use without declaring them. Each one can cost three round trips.
-const UNDECLARED_MAX: usize = 64;
-/// The maximum size of all values. Meanwhile, the shard that evaluates the commands does nothing else.
-const VALUES_LEN_MAX_BYTES: usize = 16 << 20;
+/// How many keys a script can use without declaring them.
+const UNDECLARED_MAX: usize = 65_536;
+/// The maximum number of dry runs. A script needs one for each reply that it cannot continue without.
+const RUNS_MAX: usize = 4_096;
+/// After this many, a script probably loops over a large value. Then it is cheaper to copy those up to this size
+/// for each run so far.
+const RUNS_BEFORE_COPY: usize = 32;
+const COPIED_BYTES_PER_RUN: usize = 32 << 10;
 /// How long the first locks last. The time doubles with each attempt, because distant shards need more.
 const FIRST_LOCK_MS: u64 = 1_000;
 
@@ -50,6 +57,10 @@ pub(crate) struct Optimistic {
     commands: Vec<Command>,
     /// The keys that scripts have used without declaring them.
     undeclared: Vec<Key>,
+    /// The keys whose values must be copied, even if they are large.
+    whole: BTreeSet<Key>,
+    /// The number of incomplete dry runs in all attempts.
+    runs: usize,
     /// Whether nothing is done if a command fails.
     is_strict: bool,
     /// Gives all attempts the same random numbers, because a script can name keys with them.
@@ -60,6 +71,10 @@ pub(crate) struct Optimistic {
     lock: Option<(LockId, u64)>,
     /// The versions of all keys in the current attempt.
     versions: Vec<Watched>,
+    /// What the current attempt has read.
+    known: DryRunInput,
+    /// The commands that the next read rehearses.
+    calls: Vec<Command>,
     state: OptimisticRound,
 }
 
@@ -69,10 +84,9 @@ enum OptimisticRound {
     /// Watches the keys of a shard or of all. The keys of these shards are still to be locked.
     Watch(BTreeMap<usize, Vec<Key>>),
     Read,
-    /// Evaluates the commands with these values.
-    DryRun(Vec<Command>),
+    DryRun,
     /// Searches a script for the dry run.
-    Search(Vec<Command>, Bytes),
+    Search(Bytes),
     Write(Commit, DryRun),
     ReadElement(Reads, ElementMove),
     MoveElement(Commit),
@@ -96,6 +110,10 @@ impl Optimistic {
             deadline,
             lock: None,
             versions: Vec::new(),
+            whole: BTreeSet::new(),
+            runs: 0,
+            known: DryRunInput::default(),
+            calls: Vec::new(),
             state: OptimisticRound::Begin,
         }
     }
@@ -114,13 +132,6 @@ impl Optimistic {
             Poll::Pending => return Poll::Pending,
             // After step 1, this is a key that the client watches.
             Poll::Ready(Err(Stop::Refused(Refusal::Changed))) if !was_watching => true,
-            Poll::Ready(Err(Stop::Refused(Refusal::MissingKeys(keys))))
-                if self.undeclared.len() + keys.len() <= UNDECLARED_MAX =>
-            {
-                // The locks stay, because the name of the next key can depend on a locked value.
-                self.undeclared.extend(keys);
-                false
-            }
             Poll::Ready(Err(Stop::Refused(Refusal::Moved { .. }))) => {
                 context.release_all();
                 context.refresh_shards();
@@ -135,6 +146,8 @@ impl Optimistic {
             context.release_all();
             return Poll::Ready(Err(RequestFailure::NotApplied.into()));
         }
+        self.known = DryRunInput::default();
+        self.calls.clear();
         self.state = if must_lock { self.lock(context) } else { OptimisticRound::Begin };
         Poll::Pending
     }
@@ -151,13 +164,10 @@ impl Optimistic {
                 if left.is_empty() { self.read(context)? } else { self.lock_next(context, left) }
             }
             OptimisticRound::Read => {
-                let values = |response| {
-                    if let ShardResponse::Values(all) = response { all } else { unexpected(&response) }
-                };
-                let values = context.take_responses()?.into_iter().flat_map(values).collect();
-                self.dry_run(context, values)
+                self.on_values(context.take_responses()?)?;
+                self.dry_run(context)
             }
-            OptimisticRound::DryRun(values) => match context.take_response() {
+            OptimisticRound::DryRun => match context.take_response() {
                 Ok(ShardResponse::DryRun(result)) => {
                     if let Some(error) =
                         result.replies.iter().find(|reply| self.is_strict && reply.is_error())
@@ -171,13 +181,14 @@ impl Optimistic {
                 Ok(other) => unexpected(&other),
                 Err(Stop::Refused(Refusal::MissingScript(name))) => {
                     script_search::begin(context, &name);
-                    OptimisticRound::Search(values, name)
+                    OptimisticRound::Search(name)
                 }
+                Err(Stop::Refused(Refusal::Incomplete(lacking))) => self.on_lacking(context, lacking)?,
                 Err(stop) => return Poll::Ready(Err(stop)),
             },
-            OptimisticRound::Search(values, name) => {
+            OptimisticRound::Search(name) => {
                 script_search::end(context, &name, &mut self.commands)?;
-                self.dry_run(context, values)
+                self.dry_run(context)
             }
             OptimisticRound::Write(mut commit, result) => {
                 commit.replies(context)?;
@@ -185,9 +196,9 @@ impl Optimistic {
             }
             OptimisticRound::ReadElement(mut reads, element) => {
                 match element.decide(&reads.replies(context)?) {
-                    Decision::Reply(reply) => return Poll::Ready(Ok(vec![reply])),
+                    MoveDecision::Reply(reply) => return Poll::Ready(Ok(vec![reply])),
                     // The error of a single change is the reply.
-                    Decision::Write(changes) => {
+                    MoveDecision::Write(changes) => {
                         OptimisticRound::MoveElement(self.commit(context, &changes, changes.len() > 1))
                     }
                 }
@@ -216,6 +227,11 @@ impl Optimistic {
         coverage_points::KEYS_LOCKED.reach();
         context.release_all();
         self.versions.clear();
+        // Undeclared keys, such as the next job, are mostly others by now. Their locks would only stop the current
+        // holder.
+        if self.lock.is_none() && self.commands.iter().any(|command| command.first_key().is_some()) {
+            self.undeclared.clear();
+        }
         let duration_ms = self.lock.map_or(FIRST_LOCK_MS, |(_, last_ms)| last_ms.saturating_mul(2));
         self.lock = Some((LockId(context.random()), duration_ms));
         let keys = context.shards().group(self.all_keys(), |(_, key)| key);
@@ -230,7 +246,7 @@ impl Optimistic {
         OptimisticRound::Watch(left)
     }
 
-    fn read(&self, context: &mut Context<'_>) -> Result<OptimisticRound, Stop> {
+    fn read(&mut self, context: &mut Context<'_>) -> Result<OptimisticRound, Stop> {
         let versions: BTreeMap<(u16, &Bytes), &Watched> =
             self.versions.iter().map(|version| ((version.database, &version.key), version)).collect_map();
         let mut is_unchanged = self
@@ -247,24 +263,118 @@ impl Optimistic {
                 element,
             ));
         }
-        let used = self.used_keys();
-        let shards = context.shards().group(self.versions.clone(), |version| &version.key);
-        let len_max_bytes = VALUES_LEN_MAX_BYTES / shards.len().max(1);
-        for (shard, mut watched) in shards {
-            let keys = watched.iter().map(|version| (version.database, version.key.clone()));
-            let keys = keys.filter(|key| used.contains(key)).collect();
-            bug!(VALUES_READ_UNWATCHED, watched.clear());
-            context.send(shard, ShardRequest::ReadValues { watched, keys, len_max_bytes });
-        }
+        self.read_values(context);
+        self.rehearse(context);
         Ok(OptimisticRound::Read)
     }
 
-    fn dry_run(&self, context: &mut Context<'_>, values: Vec<Command>) -> OptimisticRound {
+    /// The used keys whose values this attempt does not have.
+    fn uncopied_keys(&self) -> BTreeSet<Key> {
+        let mut keys = self.used_keys();
+        self.known.values.iter().for_each(|value| _ = keys.remove(&value.database_key()));
+        keys
+    }
+
+    /// Even a shard without new keys checks its versions, so that all values are from one moment.
+    fn read_values(&self, context: &mut Context<'_>) {
+        let wanted = self.uncopied_keys();
+        let shards = context.shards().group(self.versions.clone(), |version| &version.key);
+        let value_max_bytes = if self.runs < RUNS_BEFORE_COPY {
+            context.routing.copied_max_bytes
+        } else {
+            self.runs * COPIED_BYTES_PER_RUN
+        };
+        let len_max_bytes =
+            WHOLE_VALUES_MAX_BYTES.saturating_sub(self.known.len_bytes()) / shards.len().max(1);
+        for (shard, mut watched) in shards {
+            let keys = watched.iter().map(|version| (version.database, version.key.clone()));
+            let (whole, keys): (Vec<Key>, Vec<Key>) =
+                keys.filter(|key| wanted.contains(key)).partition(|key| self.whole.contains(key));
+            bug!(VALUES_READ_UNWATCHED, watched.clear());
+            if !whole.is_empty() {
+                let watched = watched.clone();
+                context.send(
+                    shard,
+                    ShardRequest::ReadValues {
+                        watched,
+                        keys: whole,
+                        value_max_bytes: usize::MAX,
+                        len_max_bytes: WHOLE_VALUES_MAX_BYTES,
+                    },
+                );
+            }
+            context.send(shard, ShardRequest::ReadValues { watched, keys, value_max_bytes, len_max_bytes });
+        }
+    }
+
+    fn rehearse(&mut self, context: &mut Context<'_>) {
+        let calls = std::mem::take(&mut self.calls);
+        let keys: BTreeSet<Key> = calls.iter().map(Command::database_key).collect();
+        self.known.rehearsed.retain(|call| !keys.contains(&call.database_key()));
+        let versions =
+            self.versions.iter().filter(|version| keys.contains(&(version.database, version.key.clone())));
+        let mut versions = context.shards().group(versions.cloned(), |version| &version.key);
+        for (shard, commands) in
+            context.shards().group(calls, |call| call.first_key().expect("it uses a large key"))
+        {
+            let mut watched = versions.remove(&shard).expect("a large key is watched");
+            bug!(VALUES_READ_UNWATCHED, watched.clear());
+            context.send(shard, ShardRequest::Rehearse { watched, commands });
+        }
+    }
+
+    fn on_values(&mut self, responses: Vec<ShardResponse>) -> Result<(), Stop> {
+        for response in responses {
+            let ShardResponse::Values(commands) = response else { unexpected(&response) };
+            let are_rehearsed = commands.first().is_some_and(Command::is_rehearsed);
+            if are_rehearsed {
+                self.known.rehearsed.extend(commands);
+            } else {
+                self.known.values.extend(commands);
+            }
+        }
+        let large = self.uncopied_keys();
+        if !large.is_disjoint(&self.whole) || self.known.len_bytes() > 2 * WHOLE_VALUES_MAX_BYTES {
+            return Err(Stop::Refused(Refusal::Error(too_large())));
+        }
+        self.known.large = large.into_iter().collect();
+        Ok(())
+    }
+
+    /// Gets what a dry run has lacked. The locks stay, because the names of new keys can depend on locked values.
+    fn on_lacking(
+        &mut self,
+        context: &mut Context<'_>,
+        lacking: Box<Lacking>,
+    ) -> Result<OptimisticRound, Stop> {
+        self.runs += 1;
+        if self.runs > RUNS_MAX || self.undeclared.len() + lacking.keys.len() > UNDECLARED_MAX {
+            return Err(Stop::Refused(Refusal::Incomplete(lacking)));
+        }
+        let Lacking { keys, calls, clock } = *lacking;
+        self.known.clock = Some(clock);
+        self.calls = calls.into_iter().filter_map(Command::of_call).collect();
+        if keys.is_empty() && !self.runs.is_multiple_of(RUNS_BEFORE_COPY) {
+            self.rehearse(context);
+            return Ok(OptimisticRound::Read);
+        }
+        let watched = self.all_keys();
+        context.watch(keys.iter().filter(|key| !watched.contains(key)).cloned());
+        for key in keys {
+            if self.known.large.binary_search(&key).is_ok() {
+                self.whole.insert(key);
+            } else {
+                self.undeclared.push(key);
+            }
+        }
+        Ok(OptimisticRound::Watch(BTreeMap::new()))
+    }
+
+    fn dry_run(&self, context: &mut Context<'_>) -> OptimisticRound {
         let shard = plan::first_shard(context.shards(), &[], &self.commands);
-        let commands = self.commands.clone();
-        let seed = self.seed;
-        context.send(shard, ShardRequest::DryRun { values: values.clone(), commands, seed });
-        OptimisticRound::DryRun(values)
+        let input = DryRunInput { commands: self.commands.clone(), seed: self.seed, ..self.known.clone() };
+        context.send(shard, ShardRequest::DryRun(Box::new(input)));
+        OptimisticRound::DryRun
     }
 
     fn commit(&mut self, context: &mut Context<'_>, changes: &[Command], aborts_on_error: bool) -> Commit {
@@ -273,7 +383,7 @@ impl Optimistic {
             self.versions
                 .retain(|watched| !self.undeclared.contains(&(watched.database, watched.key.clone())));
         });
-        let lock = self.lock.map(|(id, _)| id);
+        let lock = Some(self.lock.map_or(LockId(self.seed), |(id, _)| id));
         Commit::send(context, &self.versions, changes, aborts_on_error, lock)
     }
 }

@@ -27,24 +27,20 @@ pub(crate) fn only_shard(shards: ShardMap, commands: &[Command]) -> Option<usize
     if commands.iter().any(|command| may_continue(command, shards.is_sharded)) {
         return None;
     }
-    let is_plain = |command: &Command| !command.runs_script() && !command.reads_computed_keys();
+    let is_plain = |command: &Command| !command.runs_script();
     if !shards.is_sharded
         || shards.have_leaders && shards.numbers == ShardSet::ONE && commands.iter().all(is_plain)
     {
         return Some(0);
     }
     let [command] = commands else { return None };
-    let key = command.keys().next().filter(|_| !command.runs_script())?;
+    let key = command.keys().next().filter(|_| !command.runs_script() && !needs_dry_run(shards, command))?;
     fan_out::refusal(shards, command).is_none().then(|| shards.of(key))
 }
 
-/// The shard of a blocking command.
-///
-/// # Errors
-/// The reply, if its keys are in several hash slots, which a split could separate.
-pub(crate) fn blocking(shards: ShardMap, command: &Command) -> Result<usize, Reply> {
-    fan_out::refusal(ShardMap { have_leaders: false, ..shards }, command)
-        .map_or_else(|| Ok(first_shard(shards, &[], std::slice::from_ref(command))), Err)
+/// Whether only a dry run can find the shards of a command that is no script.
+fn needs_dry_run(shards: ShardMap, command: &Command) -> bool {
+    shards.have_leaders && shards.numbers != ShardSet::ONE && command.may_reach_other_slots()
 }
 
 /// The plan for a command of a pipeline, if it must run alone: after all earlier commands, and before all later ones.
@@ -59,7 +55,7 @@ pub(crate) fn alone(shards: ShardMap, command: &Command) -> Option<Plan> {
         }
         // Whatever keys it uses, it has not declared them.
         Scope::AnyShard if command.runs_script() => Some(Plan::Single(0)),
-        Scope::Keys if !shards.are_together(command.keys()) && !command.reads_computed_keys() => {
+        Scope::Keys if !shards.are_together(command.keys()) || needs_dry_run(shards, command) => {
             Some(across(shards, &[], std::slice::from_ref(command)))
         }
         _ => None,
@@ -81,12 +77,18 @@ pub(crate) fn transaction(
     if !shards.is_sharded {
         return Ok(Plan::Single(0));
     }
-    commands.iter().find_map(fan_out::computed_keys_refusal).map_or(Ok(()), Err)?;
+    commands
+        .iter()
+        .find_map(|command| fan_out::computed_keys_refusal(shards, command))
+        .map_or(Ok(()), Err)?;
     let keys = watched.iter().map(|watched| &watched.key).chain(commands.iter().flat_map(Command::keys));
     let needs_all =
         |command: &&Command| !matches!(Scope::in_transaction(command), Scope::Keys | Scope::AnyShard);
     let of_all = commands.iter().find(needs_all);
-    if of_all.is_none() && shards.are_together(keys) {
+    if of_all.is_none()
+        && shards.are_together(keys)
+        && !commands.iter().any(|command| needs_dry_run(shards, command))
+    {
         return Ok(Plan::Single(first_shard(shards, watched, commands)));
     }
     let plan = across(shards, watched, commands);
@@ -95,11 +97,11 @@ pub(crate) fn transaction(
         None if shards.have_leaders => Ok(plan),
         None => Err(fan_out::cross_slot()),
         Some(name) if !shards.have_leaders => Err(Reply::error(format!(
-            "ERR '{name}' concerns all shards of this keyspace: use it outside of MULTI"
+            "ERR '{name}' concerns all shards of this keyspace: use it outside of MULTI (docs/reference/limits.md)"
         ))),
         Some(name) if plan == Plan::Optimistic => Err(Reply::error(format!(
             "ERR '{name}' concerns all shards of this keyspace: it cannot be in one MULTI with a script, or with a \
-             command that combines keys of several shards"
+             command that combines keys of several shards (docs/reference/limits.md)"
         ))),
         Some(_) => Ok(plan),
     }
@@ -108,7 +110,9 @@ pub(crate) fn transaction(
 /// The plan for commands that use several shards.
 fn across(shards: ShardMap, watched: &[Watched], commands: &[Command]) -> Plan {
     let can_split = |command: &Command| {
-        !command.runs_script() && (fan_out::treats_keys_alone(command) || shards.are_together(command.keys()))
+        !command.runs_script()
+            && !needs_dry_run(shards, command)
+            && (fan_out::treats_keys_alone(command) || shards.are_together(command.keys()))
     };
     // Only keys have versions, which prove that all shards were read at one moment.
     let reads_keys = |command: &Command| command.spec().is_read() && command.keys().next().is_some();

@@ -144,7 +144,7 @@ impl Job {
                 return Job::Watch(keys);
             }
             Request::Requeue { command, reply } => {
-                return Job::Requeue(Box::new(Requeue::new(command, reply)));
+                return Job::Requeue(Box::new(Requeue::new(&command, reply)));
             }
         };
         context.send(shard, body);

@@ -8,7 +8,7 @@
 
 use crate::batch::Batch;
 use crate::context::Context;
-use crate::fan_out::{self, Outcome, all_replies};
+use crate::fan_out::{Outcome, all_replies};
 use crate::leaderboard::{self, PlayerSplit};
 use crate::plan;
 use crate::transaction::Transaction;
@@ -41,14 +41,6 @@ fn leaderboard_of(command: &Command) -> Option<Name> {
     is_write.then(|| (command.database(), command.arguments()[1].clone()))
 }
 
-/// Why a shard could not undo this command, or would not get it.
-fn refusal(context: &Context<'_>, command: &Command) -> Option<Reply> {
-    if command.runs_script() || command.keys().next().is_none() {
-        return Some(Reply::error("ERR EXEC.STRICT takes only commands with keys, and no scripts"));
-    }
-    fan_out::computed_keys_refusal(command).filter(|_| context.shards().is_sharded)
-}
-
 impl Strict {
     /// # Errors
     /// The reply, if the keyspace or a command does not support it.
@@ -60,8 +52,9 @@ impl Strict {
         if !context.shards().have_leaders {
             return Err(Reply::error("ERR EXEC.STRICT needs a linearizable or sequential keyspace"));
         }
-        if let Some(refusal) = commands.iter().find_map(|command| refusal(context, command)) {
-            return Err(refusal);
+        // A shard could not undo the others, or would not get them.
+        if commands.iter().any(|command| command.runs_script() || command.keys().next().is_none()) {
+            return Err(Reply::error("ERR EXEC.STRICT takes only commands with keys, and no scripts"));
         }
         let mut names = BTreeSet::new();
         names.extend(commands.iter().filter_map(leaderboard_of));

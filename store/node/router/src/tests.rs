@@ -43,7 +43,7 @@ fn describe(call: &ShardCall) -> String {
     let what = match &call.body {
         ShardRequest::Commands(commands) => words(commands),
         ShardRequest::Transaction { commands, .. } => format!("multi {}", words(commands)),
-        ShardRequest::DryRun { commands, .. } => format!("DryRun {}", words(commands)),
+        ShardRequest::DryRun(input) => format!("DryRun {}", words(&input.commands)),
         ShardRequest::Coordinate(transaction) => {
             let steps = transaction
                 .steps
@@ -282,8 +282,7 @@ fn a_scan_fills_its_page_from_the_next_shards() {
 #[test]
 fn some_requests_cannot_use_several_shards() {
     Test::pipeline(LEADERLESS, "sunion foo bar").ends_with_error("CROSSSLOT");
-    Test::pipeline(SHARDED, "blpop foo bar 0").ends_with_error("CROSSSLOT");
-    Test::pipeline(SHARDED, "sort foo by a_*").ends_with_error("ERR BY and GET");
+    Test::pipeline(LEADERLESS, "sort foo by a_*").ends_with_error("ERR BY and GET");
     Test::multi(LEADERLESS, Vec::new(), "incr foo; incr bar").ends_with_error("CROSSSLOT");
     Test::multi(LEADERLESS, Vec::new(), "incr foo; dbsize")
         .ends_with_error("ERR 'DBSIZE' concerns all shards");
@@ -620,8 +619,6 @@ fn a_request_waits_until_its_node_has_opened_the_new_shard() {
     test.round(&["2 incr a"], [moved("incr a")]).wait();
     test.now = test.now + TIMEOUT;
     assert_eq!(test.round(&["2 incr a"], [moved("incr a")]).response(), Err(RequestFailure::NotApplied));
-    // A split could separate these keys.
-    Test::pipeline(HALVES, "blpop foo a 0").ends_with_error("CROSSSLOT");
 }
 
 fn strict(shards: ShardMap, lines: &str) -> Test {

@@ -255,7 +255,7 @@ impl Transaction {
                 context.out.push(Effect::Warn(Warning::UndeclaredKeys));
                 self.optimistic(context, keys)
             }
-            Refusal::Changed | Refusal::Error(_) | Refusal::Moved { .. } => {
+            Refusal::Changed | Refusal::Error(_) | Refusal::Incomplete(_) | Refusal::Moved { .. } => {
                 return Err(Stop::Refused(refusal));
             }
         })

@@ -58,7 +58,7 @@ impl Create {
 
 For a stronger guarantee, the command waits until all members have confirmed it, and names the missing ones. Once it has succeeded, no node serves the weaker guarantee. You can interrupt and repeat it.
 
-With --replicas, a linearizable keyspace with Redis data begins to split and to spread over the nodes. The limits of sharding then apply to blocking commands, SORT, scripts and leaderboards.
+With --replicas, a linearizable keyspace with Redis data begins to split and to spread over the nodes. The limits of sharding then apply at once: see docs/reference/limits.md.
 
 Some changes move all keys to new shards: another number of --shards, removing --replicas, adding it to a keyspace that is not linearizable, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). The command first lists the keys and commands that the new declaration cannot serve, and asks. The cluster then runs a job: see `quorate job`. Clients keep working, and their requests wait for a moment at the end. The nodes need room for both copies, and keep the old one for a day.
 

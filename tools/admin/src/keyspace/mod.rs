@@ -114,7 +114,7 @@ fn line(Difference { setting, was, now, strength }: &Difference) -> String {
 fn lines(was: &Keyspace, now: &Keyspace) -> String {
     let mut text: String = was.differences(now).iter().map(line).collect();
     if now.may_split() && !was.may_split() {
-        text += "\nThe keyspace can split, so these limits apply (docs/concepts/sharding.md):";
+        text += "\nThe keyspace can split, so these limits apply (docs/reference/limits.md):";
         text.extend(LIMITS_OF_SHARDS.map(|limit| format!("\n  - {limit}")));
     }
     text

@@ -34,6 +34,8 @@ pub(super) enum Step {
     Strict,
     /// Executes other commands first, which must have these replies.
     Pipeline(Vec<Reply>),
+    /// Executes [`merges`] first.
+    Merges,
 }
 
 /// In a sharded keyspace, calls that only read several keys take turns: this many ways include a backup and a script.
@@ -202,6 +204,21 @@ fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
     }
 }
 
+/// A write beside a register, which renews a short time to live. The replicas must converge on its key.
+fn merges(key: u64, value: u64) -> Vec<Command> {
+    let kind = value % 5;
+    let key = format!("{{{}}}/{kind}", register(key));
+    let number = (value % 13).to_string();
+    let write = match kind {
+        0 => parse(&["SADD", &key, &number]),
+        1 => parse(&["HINCRBY", &key, "items", &number]),
+        2 => parse(&["SETBIT", &key, &number, &(value % 2).to_string()]),
+        3 => parse(&["ZADD", &key, "GT", &number, "best"]),
+        _ => parse(&["PFADD", &key, &number]),
+    };
+    vec![write, parse(&["PEXPIRE", &key, "200"])]
+}
+
 /// A command for each key, if the call only reads several keys.
 fn reads(call: &ApiCall) -> Option<Vec<Command>> {
     match call {
@@ -229,6 +246,10 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
             let (mut commands, replies) = pipelines::with_replies(*value, knows);
             commands.push(parse(&["SET", &register(*key), &filled(*value)]));
             (Step::Pipeline(replies), send(RedisRequest::Commands(commands)))
+        }
+        ApiCall::Put { key, value } if !knows.keyspace.has_leader() && knows.calls.is_multiple_of(4) => {
+            let put = parse(&["SET", &register(*key), &filled(*value)]);
+            (Step::Merges, exec(Vec::new(), [merges(*key, *value), vec![put]].concat()))
         }
         ApiCall::Put { key, value } => one(parse(&["SET", &register(*key), &filled(*value)])),
         ApiCall::PutFor { key, value, ttl_ms } => {
@@ -266,7 +287,11 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
         ApiCall::Pop { queue: from } => one(parse(&["LPOP", &queue(*from)])),
         ApiCall::AwaitPop { queue: from, wait_ms, .. } => {
             let wait = format!("{}.{:03}", wait_ms / 1000, wait_ms % 1000);
-            one(parse(&["BLPOP", &queue(*from), &wait]))
+            // An empty list before it is in the first shard. So the shard of the queue coordinates, and its oracle sees
+            // the reply.
+            let has_priority = knows.is_sharded && knows.calls.is_multiple_of(2);
+            let first = if has_priority { &["BLPOP", "urgent/170"][..] } else { &["BLPOP"] };
+            one(parse(&[first, &[&queue(*from), &wait]].concat()))
         }
         other => together(for_ranking(other)),
     }
@@ -394,6 +419,7 @@ impl Step {
                 *self = Step::Write;
                 exec(watched, moves(*from, *to, *amount, knows))
             }
+            (Step::Merges, _, Response::Replies(replies)) => Next::End(end_merges(call, &replies)),
             (Step::Pipeline(expected), _, Response::Replies(replies)) => {
                 let (first, last) = replies.split_at(expected.len());
                 assert_eq!(first, expected, "a pipeline got wrong replies");
@@ -402,12 +428,7 @@ impl Step {
             (_, ApiCall::Transfer { .. }, Response::Replies(replies)) => {
                 Next::End(transferred(&replies, knows))
             }
-            (_, ApiCall::Balances, Response::Replies(replies)) => {
-                let [Reply::Array(all)] = &replies[..] else { panic!("{replies:?} are no balances") };
-                let sum: i64 = all.iter().map(balance).sum();
-                assert!(sum == 0 || knows.is_cache, "money was made or lost: {all:?}");
-                Next::End(End::done(Value::list(all.iter().map(value))))
-            }
+            (_, ApiCall::Balances, Response::Replies(replies)) => Next::End(end_balances(&replies, knows)),
             (Step::Write, _, Response::Replies(replies)) => Next::End(match &replies[..] {
                 // The register has changed, or a new leader does not know what was watched.
                 [Reply::NullArray] => End::failed(Why::Message("the data has changed since it was read")),
@@ -424,6 +445,20 @@ impl Step {
             (step, _, body) => panic!("{call:?} got the response {body:?} in step {step:?}"),
         }
     }
+}
+
+fn end_merges(call: &ApiCall, replies: &[Reply]) -> End {
+    match replies {
+        [Reply::Array(all)] if !all.iter().any(Reply::is_error) => end(call, &all[all.len() - 1..]),
+        other => panic!("writes that merge got the response {other:?}"),
+    }
+}
+
+fn end_balances(replies: &[Reply], knows: &ClientMemory) -> End {
+    let [Reply::Array(all)] = replies else { panic!("{replies:?} are no balances") };
+    let sum: i64 = all.iter().map(balance).sum();
+    assert!(sum == 0 || knows.is_cache, "money was made or lost: {all:?}");
+    End::done(Value::list(all.iter().map(value)))
 }
 
 /// The result of a transfer.

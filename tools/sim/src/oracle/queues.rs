@@ -42,6 +42,13 @@ impl Queues {
         is_taken || self.inherited.remove(&place)
     }
 
+    /// A transaction has given an element to a router whose client had disconnected.
+    pub(super) fn on_undelivered(&mut self, queue: &Bytes, element: &Bytes) {
+        let receiver =
+            self.taken.get_mut(&(queue.clone(), element.clone())).and_then(|(_, receiver)| receiver.take());
+        self.in_doubt += usize::from(receiver.is_some());
+    }
+
     /// The result of a call that may have removed an element is unknown.
     pub(super) fn on_doubt(&mut self) {
         self.in_doubt += 1;

@@ -144,13 +144,15 @@ fn command(args: &[&[u8]]) -> Command {
 
 /// The queue whose first element a request removes.
 fn taken_from(body: &ShardRequest) -> Option<&Bytes> {
-    let ShardRequest::Commands(commands) = body else { return None };
-    let first = commands.first()?;
+    let commands = match body {
+        ShardRequest::Coordinate(transaction) => &transaction.steps.values().last()?.commands,
+        body => commands(body),
+    };
+    let first = commands.first().filter(|command| !command.is_probe())?;
     if let Some(stream) = streams::taken_from(first) {
         return Some(stream);
     }
-    let [name, queue, ..] = first.arguments() else { return None };
-    [&b"LPOP"[..], b"BLPOP"].contains(&&name[..]).then_some(queue)
+    first.keys().last().filter(|_| matches!(first.spec().name, "lpop" | "blpop"))
 }
 
 impl RedisData {
@@ -418,6 +420,11 @@ impl RedisData {
         seen: LogIndex,
         requested: Option<Duration>,
     ) {
+        if let ShardRequest::Requeue { reply: Reply::Array(pair), .. } = body
+            && let [Reply::Bulk(queue), Reply::Bulk(element)] = &pair[..]
+        {
+            self.queues.on_undelivered(queue, element);
+        }
         let body = body.clone();
         let newest = self.newest();
         let declaration = self.declared.oldest_at(node);
@@ -504,7 +511,17 @@ impl RedisData {
             }
             return Ok(());
         }
-        let ShardResponse::Replies(replies) = &response.body else { return Ok(()) };
+        let replies = match (&response.body, &body) {
+            (ShardResponse::Committed(shards), _) if taken_from(&body).is_some() => &shards[shards.len() - 1],
+            (ShardResponse::Replies(replies), ShardRequest::Transaction { .. })
+                if taken_from(&body).is_some()
+                    && let [Reply::Array(all)] = &replies[..] =>
+            {
+                all
+            }
+            (ShardResponse::Replies(replies), _) => replies,
+            _ => return Ok(()),
+        };
         if body.is_read() {
             return self.check_read(request, &body, floor, replies, seen);
         }

@@ -431,7 +431,11 @@ impl<'a> RedisFrontEnd<'a> {
 }
 
 fn routing(node: NodeId, declared: &Keyspace, call: &RedisCall) -> Arc<Routing> {
-    let routing = Routing::new(declared.shard_map(), call.timeout.unwrap_or(PROBE_TIMEOUT), node.0, None);
+    let mut routing = Routing::new(declared.shard_map(), call.timeout.unwrap_or(PROBE_TIMEOUT), node.0, None);
+    // Simulated values are small, so some nodes take all of them for large.
+    if node.0.is_multiple_of(2) {
+        routing.copied_max_bytes = 0;
+    }
     routing.declare(declared.shard_map(), declared.shard_set());
     Arc::new(routing)
 }

@@ -108,12 +108,14 @@ async fn permission_for_one_key_does_not_allow_a_leaderboard_there() {
     let mut session =
         redis.session(&Client { id: 1, address: quorate_tls::ClientAddress::Tcp(address), certificate_name });
     let send_request = |line: &str| {
-        let args = line.split(' ').map(|arg| arg.to_owned().into()).collect();
-        Request::Commands(vec![Command::parse(args, 0).unwrap()])
+        let word = |word: &str| {
+            if word == "RULES" { quorate_redis_data::RULES_FIELD.into() } else { word.to_owned().into() }
+        };
+        Request::Commands(vec![Command::parse(line.split(' ').map(word).collect(), 0).unwrap()])
     };
     let create = || send_request("LB.CREATE a");
     // The rules are in a hash, which a backup's loader writes.
-    for line in ["LB.CREATE a", "HSET a field 1 leaderboard weekly", "HSETNX a leaderboard weekly"] {
+    for line in ["LB.CREATE a", "HSET a field 1 RULES weekly", "HSETNX a RULES weekly"] {
         let refused = session.execute(send_request(line)).await.unwrap();
         assert_eq!(refused, Response::Replies(vec![CommandFailure::KeyNotPermitted.reply()]), "{line}");
     }
@@ -271,5 +273,58 @@ async fn a_user_learns_nothing_about_keys_and_channels_that_it_may_not_read() {
     assert_eq!(ann.send_request("PING").await, "+PONG\r\n");
     assert_eq!(ann.send_request("PING").await, "+PONG\r\n");
     serving.abort();
+    guarded.close().await;
+}
+
+#[tokio::test]
+async fn rules_of_acl_restrict_commands_scripts_and_logins() {
+    let guarded = Guarded::with(REDIS, TTL).await;
+    let redis = RedisStore::new(guarded.node.handle(), 4);
+    let address = quorate_tls::ClientAddress::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
+    let [mut root, mut app] =
+        [1, 2].map(|id| redis.session(&Client { id, address: address.clone(), certificate_name: None }));
+    let words = |line: &'static str| line.split(' ').map(Into::into).collect::<Vec<_>>();
+    root.authenticate(&"root".into(), &"rootpw".into()).await.unwrap();
+    assert_eq!(
+        root.manage_users(0, &words("SETUSER app on >pw ~app:* ~one +@all -del -info")).await,
+        Reply::OK
+    );
+    for refused in [
+        "SETUSER app >other",
+        "SETUSER root -get",
+        "SETUSER ann resetkeys",
+        "SETUSER app +del ~a?",
+        "DELUSER root",
+    ] {
+        assert!(root.manage_users(0, &words(refused)).await.is_error(), "{refused}");
+    }
+    app.authenticate(&"app".into(), &"pw".into()).await.unwrap();
+    assert!(app.may_run(0, "ping") && !app.may_run(0, "info"));
+    for (line, is_permitted) in [
+        ("SET app:1 1", true),
+        ("SET other 1", false),
+        ("DEL app:1", false),
+        ("EVAL redis.call('DEL','app:1') 0", false),
+        ("EVAL redis.call('PUBLISH','app:1',1) 0", false),
+        ("LB.CREATE app:top", true),
+        ("RENAME app:top one", false),
+        ("EVAL redis.call('RENAME','app:top','one') 0", false),
+        ("RENAME app:top app:old", true),
+        ("RENAME app:1 one", true),
+    ] {
+        let response =
+            app.execute(Request::Commands(vec![Command::parse(words(line), 0).unwrap()])).await.unwrap();
+        assert!(
+            format!("{response:?}").contains(if is_permitted { "OK" } else { "NOPERM" }),
+            "{line}: {response:?}"
+        );
+    }
+    assert_eq!(root.manage_users(0, &words("SETUSER app off")).await, Reply::OK);
+    assert!(
+        format!("{:?}", root.manage_users(0, &words("LIST")).await)
+            .contains("user app off ~app:* ~one resetchannels +@all -del -info")
+    );
+    assert!(app.authenticate(&"app".into(), &"pw".into()).await.is_err());
+    assert_eq!(root.manage_users(0, &words("DELUSER app nobody")).await, Reply::Integer(1));
     guarded.close().await;
 }

@@ -1,6 +1,7 @@
 //! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
 
 mod counting;
+mod users;
 
 use super::Inner;
 use super::databases::Databases;
@@ -199,7 +200,7 @@ impl RedisSession {
         let has_rights = self.access.is_enabled();
         let is_plain = |command: &Command| {
             let is_permitted = || {
-                !command.runs_script()
+                !command.may_need_rights()
                     && !command.lists_keys()
                     && self.access.permit(&self.databases, command).is_ok()
             };
@@ -543,6 +544,15 @@ impl Session for RedisSession {
         self.access.permit(&self.databases, command)
     }
 
+    fn may_run(&self, database: u16, name: &str) -> bool {
+        self.access
+            .has(&self.databases, self.databases.index(database), |rights| rights.may_run(name.as_bytes()))
+    }
+
+    async fn manage_users(&mut self, database: u16, arguments: &[Bytes]) -> Reply {
+        Box::pin(self.execute_acl(database, arguments)).await.unwrap_or_else(|refusal| refusal)
+    }
+
     fn may_administer(&self) -> bool {
         !self.access.is_enabled() || self.access.is(User::is_root)
     }
@@ -605,16 +615,24 @@ impl Session for RedisSession {
         let is_denial = |text: &Bytes| text.starts_with(b"NOPERM") || text.starts_with(b"NOAUTH");
         let kind = match name {
             _ if matches!(reply, Some(Reply::Error(text)) if is_denial(text)) => AuditKind::Refusal,
-            "client|pause" | "client|unpause" | "config|set" | "monitor" => AuditKind::Change,
+            "client|pause" | "client|unpause" | "config|set" | "monitor" | "acl|setuser" | "acl|deluser" => {
+                AuditKind::Change
+            }
             "client|kill" | "sync" => AuditKind::Keyspace,
             _ => return,
         };
         self.store.handle.audit().record(kind, || {
-            let settings = arguments.iter().skip(2).step_by(2).filter(|_| name == "config|set");
+            // Values and rules can be passwords.
+            let is_target = |position: usize| match name {
+                "config|set" => position.is_multiple_of(2),
+                "acl|setuser" => position == 0,
+                _ => name == "acl|deluser",
+            };
+            let targets = arguments.iter().skip(2).enumerate().filter(|(position, _)| is_target(*position));
             let event = self.audit_event(
                 &name.replace('|', " "),
                 database,
-                settings.map(|name| audit_name(name)).collect(),
+                targets.map(|(_, name)| audit_name(name)).collect(),
             );
             AuditEvent { outcome: audit::outcome_of(reply.unwrap_or(&Reply::OK)), ..event }
         });
@@ -624,8 +642,12 @@ impl Session for RedisSession {
         self.has_rights(topic.keyspace, |rights| rights.may_subscribe(topic))
     }
 
+    fn may_track(&self, keyspace: GroupId, prefix: &[u8]) -> bool {
+        self.has_rights(keyspace, |rights| rights.may_read_prefix(prefix))
+    }
+
     fn may_publish(&self, message: &Message) -> bool {
-        self.has_rights(message.keyspace, |rights| rights.may_write(&message.channel))
+        self.has_rights(message.keyspace, |rights| rights.may_publish(&message.channel))
     }
 
     fn leader_elsewhere(&self, database: u16, key: &Bytes, is_read: bool) -> Option<Address> {
@@ -666,7 +688,9 @@ impl Session for RedisSession {
         let view = self.store.rules.local_view();
         let auth = view.auth();
         if !auth.is_enabled() {
-            return Err(AuthFailure::NotRequired);
+            let is_known =
+                user != ANYBODY && str::from_utf8(user).is_ok_and(|name| auth.user(name).is_some());
+            return Err(if is_known { AuthFailure::NotEnabled } else { AuthFailure::NotRequired });
         }
         let (Ok(name), Ok(password)) = (str::from_utf8(user), str::from_utf8(password)) else {
             return Err(AuthFailure::Wrong);

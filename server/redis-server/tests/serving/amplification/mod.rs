@@ -257,7 +257,8 @@ fn no_command_exceeds_its_budget_alone_in_a_transaction_or_in_a_script() {
 #[test]
 fn no_command_exceeds_its_budget_without_a_leader() {
     let mut search = Search::new();
-    let accepts = |command: &Command| quorate_crdt::refusal(command, "causal").is_none();
+    let accepts =
+        |command: &Command| quorate_crdt::refusal(command, quorate_crdt::Terms::of("causal")).is_none();
     let dot = |sequence| Dot { replica: ReplicaId { node: NodeId(1), incarnation: 1 }, sequence };
     let mut data = MergedData::new(2, "causal");
     let tables = quorate_table::MemoryTables::new();

@@ -2,9 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
-use quorate_crdt::{MergedData, rows_since};
+use quorate_crdt::{MergedData, Terms, rows_since};
 use quorate_redis_data::value::Value;
-use quorate_redis_data::{Command, Dataset, UnixMs};
+use quorate_redis_data::{Command, Dataset, Eviction, EvictionPolicy, UnixMs};
 use quorate_resp::Reply;
 use quorate_table::{Batch, MemoryTables, Tables};
 use quorate_types::{Bytes, Dot, NodeId, ReplicaId, Rng, VersionVector};
@@ -83,6 +83,18 @@ fn empty() -> MergedData {
     MergedData::new(DATABASES, "causal")
 }
 
+pub fn evict_all(
+    data: &mut MergedData,
+    tables: &MemoryTables,
+    dot: Dot,
+    now_ms: i64,
+) -> Option<quorate_crdt::Update> {
+    data.set_limit(Some(Eviction { policy: EvictionPolicy::AllkeysRandom, max_memory_bytes: 0 }));
+    let update = data.evict(tables, dot, now_ms, 0).unwrap();
+    data.set_limit(None);
+    update
+}
+
 /// What clients see: the time to live and the content of each key.
 pub fn contents(dataset: &Dataset, now_ms: i64) -> BTreeMap<(u16, Bytes), (Option<i64>, Vec<String>)> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -156,6 +168,13 @@ impl World {
                 16 => self.save(at),
                 17 => self.restart(at),
                 18 => self.catch_up(at, other),
+                _ if self.keys_expire && self.rng.chance(1, 3) => {
+                    self.say(|| format!("{} evicts all keys", at + 1));
+                    let now_ms = self.now_ms + self.replicas[at].ahead_ms;
+                    self.make(at, |data, tables, dot| {
+                        Some((evict_all(data, tables, dot, now_ms)?, Vec::new()))
+                    });
+                }
                 _ if self.keys_expire => {
                     self.now_ms += self.rng.below(4) as i64;
                     self.delete_expired(at);
@@ -186,6 +205,9 @@ impl World {
         let dot = replica.next_dot();
         let no_rows = MemoryTables::new();
         let mut cached = replica.cached.take();
+        // No single order explains these, and such runs are not compared with one.
+        let terms = Terms { has_local_conditions: self.keys_expire, ..Terms::of("causal") };
+        cached.iter_mut().chain([&mut replica.data]).for_each(|data| data.set_terms(terms));
         let expect =
             cached.as_mut().map(|cached| cached.evaluate(&no_rows, dot, now_ms, seed, &commands).unwrap());
         self.make(at, |data, tables, dot| {
@@ -414,7 +436,8 @@ fn command(rng: &mut Rng, prefix: &str, keys_expire: bool) -> Command {
     });
     let mut options = options.into_iter();
     let mut option = || options.next().unwrap();
-    let args = match rng.below(51) {
+    let args = match rng.below(if keys_expire { 66 } else { 51 }) {
+        51.. => unordered_command(rng, &key, &format!("{prefix}c")),
         50 => format!("msetex 1 {key} {number} {}", option()),
         48 => format!("hsetex {key} {} fields 2 {name} {number} y ex {}", option(), option()),
         49 => format!("hgetex {key} {} fields 1 {name}", option()),
@@ -450,4 +473,23 @@ fn command(rng: &mut Rng, prefix: &str, keys_expire: bool) -> Command {
     };
     let args = args.split_whitespace().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
     Command::parse(args, database).unwrap()
+}
+
+/// A command whose result depends on what its replica has seen.
+fn unordered_command(rng: &mut Rng, key: &str, other: &str) -> String {
+    let number = rng.below(100);
+    match rng.below(16) {
+        0..4 => format!("setbit {key} {} {}", number % 5 * 20, rng.below(2)),
+        4 => format!("pfadd {key} {number}"),
+        5 | 6 => format!("zadd {key} gt {number} x"),
+        7 => format!("zadd {key} lt {number} x"),
+        8 => format!("geoadd {key} {number} 1 x"),
+        9 => format!("rename {key} {other}"),
+        10 => format!("sunionstore {other} {key} {other}"),
+        11 => format!("append {key} {number}"),
+        12 => format!("zpopmin {key} 2"),
+        13 => format!("hsetnx {key} x {number}"),
+        14 => format!("move {key} 1"),
+        _ => format!("getdel {key}"),
+    }
 }

@@ -79,9 +79,17 @@ pub struct User {
     pub roles: BTreeSet<String>,
     /// The names of the keyspaces that the user gets without selecting one. Empty: the shared ones.
     pub homes: BTreeSet<String>,
+    /// Rules for Redis data, as `ACL LIST` shows them. Empty: only the roles count.
+    pub acl: String,
 }
 
 impl User {
+    /// Whether `ACL SETUSER` has turned it off. Then it can do nothing, with any protocol.
+    #[must_use]
+    pub fn is_disabled(&self) -> bool {
+        self.acl.starts_with("off")
+    }
+
     #[must_use]
     pub fn is_root(&self) -> bool {
         self.roles.contains(ROOT)
@@ -93,7 +101,9 @@ impl User {
         !self.homes.is_empty() && !self.is_root()
     }
 
-    pub(crate) fn has_home(&self, scope: Scope<'_>) -> bool {
+    /// Whether permissions that name no keyspace apply to this one.
+    #[must_use]
+    pub fn has_home(&self, scope: Scope<'_>) -> bool {
         if self.homes.is_empty() { scope.is_shared } else { self.homes.contains(scope.keyspace) }
     }
 }
@@ -223,6 +233,14 @@ pub enum AuthCommand {
         name: String,
         homes: BTreeSet<String>,
     },
+    /// Replaces the password and the [rules](User::acl) of a user, and creates it if necessary.
+    UserSetAcl {
+        name: String,
+        password_hash: Option<Bytes>,
+        acl: String,
+        /// The revision of the access rules that these are derived from. With another one, the command is rejected.
+        revision: u64,
+    },
 }
 
 impl fmt::Debug for AuthCommand {
@@ -237,6 +255,7 @@ impl fmt::Debug for AuthCommand {
             AuthCommand::UserGrantRole { user, .. } => ("UserGrantRole", user.as_str()),
             AuthCommand::UserRevokeRole { user, .. } => ("UserRevokeRole", user.as_str()),
             AuthCommand::UserSetHomes { name, .. } => ("UserSetHomes", name.as_str()),
+            AuthCommand::UserSetAcl { name, .. } => ("UserSetAcl", name.as_str()),
             AuthCommand::RoleAdd { name } => ("RoleAdd", name.as_str()),
             AuthCommand::RoleDelete { name } => ("RoleDelete", name.as_str()),
             AuthCommand::RoleGrantPermission { role, .. } => ("RoleGrantPermission", role.as_str()),

@@ -62,7 +62,8 @@ impl Auth {
         if is_old {
             return Err(Refusal::AuthRevisionOld.into());
         }
-        let user = self.users.get(name).ok_or(Refusal::PermissionDenied)?;
+        let user =
+            self.users.get(name).filter(|user| !user.is_disabled()).ok_or(Refusal::PermissionDenied)?;
         if user.is_root() {
             return Ok(());
         }

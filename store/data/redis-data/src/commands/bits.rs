@@ -52,6 +52,11 @@ pub(crate) fn setbit(edit: &mut Edit<'_>) -> CommandResult {
         Some(1) => true,
         _ => return Err(Failure::fixed("ERR bit is not an integer or out of range")),
     };
+    let is_as_wanted = |bytes: &[u8]| at >> 3 < bytes.len() && bit(bytes, at) == is_on;
+    if edit.view().text(&key)?.is_some_and(|text| is_as_wanted(text.bytes())) {
+        // Even a change of the encoding would end a `WATCH`.
+        return Ok(Reply::flag(is_on));
+    }
     make_space(edit, &key, at)?;
     let bytes = content(&edit.view(), &key)?;
     let was_on = bit(&bytes, at);

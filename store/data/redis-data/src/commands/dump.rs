@@ -5,7 +5,7 @@
 
 use crate::argument::{integer, is};
 use crate::commands::hash_expiry::{self, Time};
-use crate::commands::{leaderboard, sorted_set, stream};
+use crate::commands::{sorted_set, stream};
 use crate::context::{Edit, View};
 use crate::dataset::Dataset;
 use crate::effect::{Change, Expiry};
@@ -27,6 +27,8 @@ const ITEM_LEN_BYTES: usize = 200;
 const RECEIPT_LEN_BYTES: usize = 600;
 /// The work to read, sort and add an element.
 const ITEM_STEPS: usize = 50;
+/// Different wall clocks change a time to live by at most this share.
+const CLOCK_ERROR_SHARE: u64 = 100;
 const TOO_LARGE: Failure = Failure::fixed(
     "ERR nothing was done: the value is too large to restore (48 MiB): use `quorate snapshot load`",
 );
@@ -53,6 +55,8 @@ struct Options {
     is_absolute: bool,
     /// Redis does not have this one: keep the expiry of the replaced key.
     keeps_expiry: bool,
+    /// Nor `DEADLINE ms`: the expiry by the wall clock of another shard. It counts if that clock is close to this one.
+    deadline_ms: Option<i64>,
     /// Nor this one, `IDMP producer message id age-ms`: the stream remembers a message of `XADD IDMP`.
     receipts: Vec<StreamChange>,
 }
@@ -70,6 +74,10 @@ impl Options {
                 }
                 () if is(arg, "keepttl") => {
                     options.keeps_expiry = true;
+                    continue;
+                }
+                () if is(arg, "deadline") => {
+                    options.deadline_ms = Some(integer(args.next().ok_or(Failure::SYNTAX)?)?);
                     continue;
                 }
                 () if is(arg, "absttl") => {
@@ -107,6 +115,12 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
     }
     let start_ms = if options.is_absolute { -edit.dataset.ahead_ms() } else { edit.now.0 };
     let mut expires_at_ms = (ttl_ms > 0).then(|| ttl_ms.saturating_add(start_ms));
+    if let Some((estimate_ms, deadline_ms)) = expires_at_ms.zip(options.deadline_ms) {
+        let exact_ms = deadline_ms.saturating_sub(edit.dataset.ahead_ms());
+        if exact_ms.abs_diff(estimate_ms) <= ttl_ms.unsigned_abs() / CLOCK_ERROR_SHARE {
+            expires_at_ms = Some(exact_ms);
+        }
+    }
     if options.keeps_expiry {
         expires_at_ms = edit.view().peek(key).and_then(|entry| entry.expires_at_ms);
     }
@@ -200,11 +214,6 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     }
     if elements.is_empty() && pairs.is_empty() && scores.is_empty() {
         return Err(BAD_DATA);
-    }
-    if pairs.iter().any(|(field, value)| leaderboard::are_rules(field, value)) {
-        return Err(Failure::fixed(
-            "ERR this value declares a leaderboard: use LB.CREATE and LB.ADD instead",
-        ));
     }
     Ok(Some(match head.kind {
         Kind::List => Change::Push { key, end: End::Right, values: elements },

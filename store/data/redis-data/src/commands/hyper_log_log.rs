@@ -67,11 +67,14 @@ impl Registers {
     fn read(view: &View<'_>, key: &[u8]) -> Result<Option<Registers>, Failure> {
         view.budget().spend(REGISTERS_STEPS)?;
         let Some(text) = view.text(key)? else { return Ok(None) };
-        let bytes = text.bytes();
+        Registers::decode(text.bytes()).map(Some)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Registers, Failure> {
         let body = bytes.get(HEADER_LEN_BYTES..).filter(|_| bytes.starts_with(b"HYLL")).ok_or(NOT_ONE)?;
         match bytes[4] {
-            0 if bytes.len() == DENSE_LEN_BYTES => Ok(Some(Registers::read_dense(body))),
-            1 => Registers::read_sparse(body).map(Some).ok_or(DAMAGED),
+            0 if bytes.len() == DENSE_LEN_BYTES => Ok(Registers::read_dense(body)),
+            1 => Registers::read_sparse(body).ok_or(DAMAGED),
             _ => Err(NOT_ONE),
         }
     }
@@ -216,6 +219,22 @@ fn sigma(mut x: Double) -> Double {
         sum = next;
         factor += factor;
     }
+}
+
+/// The HyperLogLog of these elements.
+#[must_use]
+pub fn hyper_log_log_of(elements: &[Bytes]) -> Bytes {
+    let mut registers = Registers::new();
+    elements.iter().for_each(|element| _ = registers.add(element));
+    registers.encode()
+}
+
+/// The union of two HyperLogLogs. Any other string counts as empty. Its bytes depend only on its registers.
+#[must_use]
+pub fn hyper_log_log_union(both: [&[u8]; 2]) -> Bytes {
+    let mut union = Registers::new();
+    both.into_iter().flat_map(Registers::decode).for_each(|registers| union.merge(&registers));
+    Registers { is_dense: false, ..union }.encode()
 }
 
 fn put(edit: &mut Edit<'_>, registers: &Registers) {

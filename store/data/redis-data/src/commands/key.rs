@@ -42,8 +42,8 @@ pub(crate) fn rename(edit: &mut Edit<'_>) -> CommandResult {
     if !edit.view().exists(key) {
         return Err(Failure::NO_SUCH_KEY);
     }
-    leaderboard::check_stays(&edit.view(), key)?;
     if key != to {
+        leaderboard::rename_scores(edit, key, to)?;
         edit.make(Change::Rename { key: key.clone(), to: to.clone() });
     }
     Ok(Reply::OK)
@@ -58,7 +58,7 @@ pub(crate) fn renamenx(edit: &mut Edit<'_>) -> CommandResult {
     if edit.view().exists(to) {
         return Ok(Reply::Integer(0));
     }
-    leaderboard::check_stays(&edit.view(), key)?;
+    leaderboard::rename_scores(edit, key, to)?;
     edit.make(Change::Rename { key: key.clone(), to: to.clone() });
     Ok(Reply::Integer(1))
 }

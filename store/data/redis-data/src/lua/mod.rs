@@ -65,6 +65,11 @@ pub trait Host: Any + Send {
         true
     }
 
+    /// Whether some replies were guessed, so that the script will run again.
+    fn is_guessing(&self) -> bool {
+        false
+    }
+
     /// Whether the script must be stopped after an error, which it might otherwise catch and take for data.
     fn has_given_up(&self) -> bool {
         false

@@ -77,12 +77,19 @@ pub(crate) fn table(lua: &Lua, current: &Current) -> mlua::Result<Table> {
     Ok(table)
 }
 
+/// The steps that a script may take after its first guessed reply.
+const GUESSING_STEPS: u64 = 4_000_000;
+
 impl Session {
     fn execute(&mut self, command: Vec<Bytes>, budget: &Budget) -> Reply {
         let reply = self.host.call(command);
         // If none are left, the next instructions stop the script.
         let _ = budget.spend(self.host.last_steps());
-        if reply.is_error() && self.host.has_given_up() {
+        if self.host.is_guessing() {
+            // A wrong reply can send a correct script into an endless loop.
+            budget.shorten(GUESSING_STEPS);
+        }
+        if self.host.has_given_up() {
             budget.kill();
         }
         reply

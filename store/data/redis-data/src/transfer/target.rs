@@ -20,7 +20,7 @@ pub enum Obstacle {
     FieldExpiry,
     #[error("a leaderboard can be moved only into a keyspace with a leader")]
     Leaderboard,
-    #[error("a leaderboard in a sharded keyspace needs SHARDS, or a {{tag}} in its name")]
+    #[error("a leaderboard in a sharded keyspace can have braces in its name only as a {{tag}}: rename it")]
     LeaderboardInOneShard,
     #[error("a library of functions needs a leader")]
     Functions,

@@ -3,7 +3,7 @@
 use crate::commands::leaderboard::{RULES_FIELD, needs_one_shard};
 use crate::dataset::Dataset;
 use crate::inspect::Held;
-use crate::slot::has_tag;
+use crate::slot::{can_be_tag, has_tag};
 use crate::transfer::{Counts, Cursor, Misfit, Obstacle, Target, TransferResponse};
 use crate::value::Value;
 use bytes::Bytes;
@@ -27,7 +27,8 @@ impl Target {
                     return Some(Obstacle::Leaderboard);
                 }
                 // Its scores would be in other slots than its rules.
-                let is_torn = self.is_sharded && !has_tag(held.key) && needs_one_shard(&rules);
+                let is_torn =
+                    self.is_sharded && !has_tag(held.key) && !can_be_tag(held.key) && needs_one_shard(&rules);
                 is_torn.then_some(Obstacle::LeaderboardInOneShard)
             }
             _ => None,

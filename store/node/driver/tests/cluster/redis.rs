@@ -76,7 +76,7 @@ async fn each_node_leads_some_shards_and_serves_all_keys() {
         assert_eq!(number(node, "DBSIZE").await, Ok(64));
         let refused = send_request(node, &["BLPOP 0:1 0:2 1"]).await.unwrap();
         assert!(
-            matches!(&refused[..], [Reply::Error(text)] if text.starts_with(b"CROSSSLOT")),
+            matches!(&refused[..], [Reply::Error(text)] if text.starts_with(b"WRONGTYPE")),
             "{refused:?}"
         );
         let (popped, _) = tokio::join!(
@@ -185,7 +185,6 @@ async fn scripts_and_other_commands_use_values_of_several_shards() {
         "MGET a b c",
         "EVAL return(redis.call('DBSIZE')) 2 a b",
         "RENAME c a",
-        "SORT d BY w* GET x*",
     ];
     let mut expect = vec![Reply::OK, Reply::Integer(2), text("x"), Reply::Integer(1), Reply::Integer(1)];
     expect.extend([Reply::Integer(4_000_000_000), Reply::Integer(1)]);
@@ -360,20 +359,9 @@ async fn scripts_use_keys_of_other_shards_without_declaring_them() {
     }
     let drain = "EVAL while(redis.pcall('RPOP','b'))do\tend\treturn(1) 1 a";
     assert_eq!(send_request(&nodes[0], &["DEL b", drain]).await, Ok(vec![number(1), number(1)]));
-    let many = "EVAL for\ti=1,100\tdo\tredis.call('DEL','a',i)end 1 a";
-    // On a busy machine, its many attempts can take longer than a request may.
-    let in_time = async {
-        loop {
-            match send_request(&nodes[0], &[many, "GET a"]).await {
-                Err(RequestFailure::NotApplied) => {}
-                outcome => break outcome,
-            }
-        }
-    };
-    assert_eq!(
-        tokio::time::timeout(Duration::from_secs(120), in_time).await.expect("it ends in time once"),
-        Ok(vec![Refusal::MissingKeys(Vec::new()).reply(), text("7")])
-    );
+    let many = "EVAL for\ti=1,1000\tdo\tredis.call('INCR',i)end\treturn(1) 1 a";
+    assert_eq!(send_request(&nodes[0], &[many]).await, Ok(vec![number(1)]));
+    assert_eq!(send_request(&nodes[0], &["GET 1", "GET 1000"]).await, Ok(vec![text("1"), text("1")]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -486,4 +474,90 @@ async fn a_blocking_client_gets_an_element_from_another_node() {
     send_request(&nodes[0], &["XADD stream 1-1 a b"]).await.unwrap();
     let last = send_request(&nodes[1], &["XREAD BLOCK 50 STREAMS stream $"]).await.unwrap();
     assert_eq!(last, [Reply::NullArray], "it reads only what comes later");
+}
+
+/// Values that are too large to be copied for a script.
+const FILL: &str = "for i = 1, 300 do local x = string.rep('x', 30) .. i redis.call('RPUSH', 'list', x) \
+    redis.call('HSET', 'hash', x, i) redis.call('SADD', 'set', x) redis.call('ZADD', 'ranks', i, x) \
+    redis.call('XADD', 'stream', i, 'f', x) redis.call('APPEND', 'text', x) redis.call('SET', 'of:' .. x, -i) end";
+const ACROSS: &str = "RPOPLPUSH list a|LMOVE a list LEFT LEFT|LRANGE list -2 -1|LMPOP 2 b list LEFT COUNT 2|\
+    BLPOP b list 0.01|BZPOPMAX b ranks 0.01|BLPOP b hash 0.01|BLMOVE list a LEFT LEFT 0.01|HINCRBY hash n 1|HLEN hash|\
+    SADD set m|SMOVE set c m|SCARD set|MGET text list b|EXISTS list hash b list|INCR text|APPEND text y|\
+    XADD stream 999-* f v|XREAD COUNT 1 STREAMS b stream 0 299|ZUNIONSTORE d 2 ranks set|ZCARD d|DEL d c b|\
+    SORT list BY of:* LIMIT 0 2 GET of:*|PEXPIREAT hash 99999999999999|RENAME hash e|RENAME e hash|HLEN e|\
+    COPY ranks d REPLACE|COPY set d|RENAME b d|LB.ADD top 5 ann|LB.TOP top 1|RENAME top old|RENAME old top|LB.TOP old 1";
+
+fn script(text: &str, rest: &[&str]) -> Command {
+    let words = ["EVAL", text].into_iter().chain(rest.iter().copied());
+    Command::parse(words.map(|word| word.to_owned().into()).collect(), 0).expect("a command")
+}
+
+/// Some commands as a transaction, as a script that declares none of their keys, or only the first one.
+fn request_across(rng: &mut quorate_types::Rng) -> Request {
+    let all: Vec<&str> = ACROSS.split('|').collect();
+    let lines = [(); 4].map(|()| all[rng.below(all.len() as u64) as usize]);
+    let calls = lines.map(|line| format!("redis.pcall('{}')", line.replace(' ', "','")));
+    match rng.below(3) {
+        0 => Request::Transaction {
+            watched: Vec::new(),
+            commands: lines.map(command).into(),
+            is_strict: false,
+        },
+        1 => Request::Commands(vec![script(&format!("return {{{}}}", calls.join(",")), &["1", "z"])]),
+        _ => Request::Commands(vec![command(lines[0])]),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replies_do_not_depend_on_the_number_of_shards() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let text =
+        format!("{SHARDED}\n[[keyspace]]\nname = \"plain\"\nlevel = \"linearizable\"\ndata = \"redis\"");
+    let declarations = Declarations::parse(&text).expect("a declaration");
+    let node = start(&NodeConfig { declarations, ..configs(dir.path(), 1).remove(0) }).expect("starts");
+    until_done(&node, "FLUSHDB").await;
+    let compare = async |request: Request| {
+        let mut encoded = [Vec::new(), Vec::new()];
+        for (name, out) in ["plain", REDIS_KEYSPACE].into_iter().zip(&mut encoded) {
+            let response =
+                crate::served(&node, name).execute_redis(request.clone(), RedisOptions::default()).await;
+            let Response::Replies(replies) = response.expect("it responds").body else {
+                unreachable!("nothing was watched")
+            };
+            replies.iter().for_each(|reply| reply.write(quorate_resp::Protocol::Resp2, out));
+        }
+        let [plain, sharded] = encoded.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        assert_eq!(plain, sharded, "{request:?}");
+    };
+    compare(Request::Commands(vec![script(FILL, &["0"]), command("LB.CREATE top TIES time")])).await;
+    let mut rng = quorate_types::Rng::new(1);
+    for _ in 0..300 {
+        compare(request_across(&mut rng)).await;
+    }
+    // Each of these needs a reply, or the time, for its next command.
+    for text in [
+        "local id = redis.call('XADD', 'stream', '*', 'f', 'v') redis.call('HSET', 'ids', id, 1) \
+         return #redis.call('XRANGE', 'stream', id, id)",
+        "return redis.call('ZADD', 'ranks', 1, redis.call('TIME')[2])",
+        "local sum = 0 for i = 1, 60 do sum = sum + redis.call('GET', 'of:' .. redis.call('LPOP', 'list')) end return sum",
+    ] {
+        compare(Request::Commands(vec![script(text, &["2", "a", "b"])])).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_that_wait_in_several_shards_get_each_element_once() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let nodes = start_sharded(dir.path()).await;
+    until_done(&nodes[0], "FLUSHDB").await;
+    let pop = |node| send_request(node, &["BRPOP a b c 0"]);
+    let push = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        send_request(&nodes[0], &["RPUSH c 1", "RPUSH b 2 3"]).await.expect("it pushes");
+    };
+    let (first, second, third, ()) = tokio::join!(pop(&nodes[0]), pop(&nodes[1]), pop(&nodes[2]), push);
+    let popped = [first, second, third];
+    for pair in [["c", "1"], ["b", "2"], ["b", "3"]] {
+        assert!(popped.contains(&Ok(vec![Reply::Array(pair.map(Reply::text).into())])), "{popped:?}");
+    }
 }

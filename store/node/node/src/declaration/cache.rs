@@ -90,12 +90,9 @@ impl Keyspace {
 /// Whether the keyspace can have the limit that it declares.
 pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
     let name = keyspace.name.clone();
-    let level = keyspace.level;
     let is_cache = keyspace.eviction.is_some() || keyspace.maxmemory.is_some();
     if is_cache && keyspace.data != Data::Redis {
         Err(DeclarationError::CacheWithoutRedis { name })
-    } else if is_cache && !level.has_leader() {
-        Err(DeclarationError::CacheWithoutLeader { name, level })
     } else if is_cache && keyspace.maxmemory.is_none() {
         Err(DeclarationError::CacheWithoutLimit { name })
     } else {
@@ -132,6 +129,6 @@ mod tests {
         check(&redis("maxmemory = \"lots\""), "must be a size");
         check(&redis("maxmemory = 0"), "must be a size");
         check("level = \"linearizable\"\nmaxmemory = 5", "only for keyspaces with `data = \"redis\"`");
-        check("level = \"causal\"\ndata = \"redis\"\nmaxmemory = 5", "a leader must choose");
+        check("level = \"causal\"\ndata = \"redis\"\nmaxmemory = 5", "maxmemory=5");
     }
 }

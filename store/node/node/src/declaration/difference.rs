@@ -116,6 +116,7 @@ impl Keyspace {
                 let evicting = self.eviction().filter(|eviction| eviction.policy.evicts());
                 evicting.map_or(u64::MAX, |eviction| eviction.max_memory_bytes)
             }
+            "local_conditions" => (!self.local_conditions || self.level.has_leader()).into(),
             "read_only" => self.read_only.into(),
             _ => 0,
         }

@@ -80,10 +80,6 @@ pub enum DeclarationError {
     )]
     CacheWithoutRedis { name: String },
     #[error(
-        "keyspace {name:?}: `eviction` and `maxmemory` do not work with level {level}, because a leader must choose the keys: declare the keyspace sequential or linearizable"
-    )]
-    CacheWithoutLeader { name: String, level: Level },
-    #[error(
         "keyspace {name:?}: `eviction` needs a limit for the size of the data: declare `maxmemory` too, such as \"500mb\""
     )]
     CacheWithoutLimit { name: String },

@@ -151,6 +151,10 @@ pub struct Keyspace {
     /// Number of nodes that an eventual read queries; the default is 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<u8>,
+    /// Let the contacted node of a causal or eventual keyspace decide conditions such as SET NX. Two nodes can both
+    /// succeed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub local_conditions: bool,
     /// Number of nodes that store each linearizable or eventual shard; the default is all, or five with a leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
@@ -226,6 +230,7 @@ impl Keyspace {
             eviction: None,
             leader_region: None,
             read_only: false,
+            local_conditions: false,
             quota_bytes: None,
             quota_requests_per_s: None,
             quota_connections: None,

@@ -2,7 +2,7 @@
 
 use super::merging;
 use crate::crash_loop::EntryGuard;
-use quorate_crdt::{DecodedUpdate, MergedData, UPDATE_LEN_MAX_BYTES, update_len_bytes};
+use quorate_crdt::{DecodedUpdate, MergedData, Terms, UPDATE_LEN_MAX_BYTES, update_len_bytes};
 use quorate_leaderless::{Body, Message};
 use quorate_redis_data::{Command, ShardRequest};
 use quorate_resp::Reply;
@@ -10,27 +10,25 @@ use quorate_types::Dot;
 use std::collections::BTreeMap;
 
 /// The reason why none of these commands can be executed, if there is one.
-pub fn refusal(commands: &[Command], is_transaction: bool, level: &str) -> Option<Reply> {
+pub fn refusal(commands: &[Command], is_transaction: bool, terms: Terms) -> Option<Reply> {
     if commands.iter().map(update_len_bytes).sum::<usize>() > UPDATE_LEN_MAX_BYTES {
         let text = "ERR too much at once for a keyspace without a leader: send fewer or smaller values";
         return Some(Reply::error(text));
     }
     // A transaction is executed as a whole or not at all.
-    commands.iter().filter(|_| is_transaction).find_map(|command| quorate_crdt::refusal(command, level))
+    commands.iter().filter(|_| is_transaction).find_map(|command| quorate_crdt::refusal(command, terms))
 }
 
 /// The response to `WATCH`.
-pub fn no_watch(level: &str) -> Reply {
-    Reply::error(format!(
-        "ERR 'WATCH' was not done: this keyspace is declared {level}, and another node may change the key at the same time: use a linearizable keyspace"
-    ))
+pub fn no_watch(terms: Terms) -> Reply {
+    terms.error("watch", "another node may change the key at the same time: use a linearizable keyspace")
 }
 
 /// Whether the response to a request contains data.
 pub fn has_read(request: &ShardRequest) -> bool {
     match request {
         ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
-            commands.iter().any(|command| command.spec().is_read())
+            commands.iter().any(|command| command.spec().is_read() || command.runs_script())
         }
         ShardRequest::Session { request, .. } => has_read(request),
         ShardRequest::ReadRows { .. } => true,

@@ -3,7 +3,9 @@
 use super::Replica;
 use crate::declaration::{DEFAULT_WRITE_QUORUM, Durability, Keyspace, Level};
 use crate::input::Effect;
+use quorate_crdt::Terms;
 use quorate_leaderless::{self as leaderless, Config};
+use quorate_redis_data::Eviction;
 use quorate_types::Time;
 
 impl Keyspace {
@@ -27,15 +29,25 @@ impl Replica {
     /// Sets which requests the catalog allows. A new replica allows all.
     pub fn follow_gate(&mut self, keyspace: &Keyspace) {
         self.admission = keyspace.admission();
-        self.data.set_quota(keyspace.quota_bytes.map(|quota| quota.0 / u64::from(keyspace.shard_count())));
+        let level = keyspace.level.name();
+        self.data.set_terms(Terms {
+            level,
+            has_local_conditions: keyspace.local_conditions,
+            is_sharded: keyspace.is_sharded(),
+        });
+        // A job compares the keys that it has loaded.
+        let limit =
+            keyspace.eviction().filter(|limit| !(limit.policy.evicts() && keyspace.gate.stage.is_closed()));
+        let shards = u64::from(keyspace.shard_count());
+        self.data.set_limit(
+            limit.map(|limit| Eviction { max_memory_bytes: limit.max_memory_bytes / shards, ..limit }),
+        );
         self.data.keep_export_to(keyspace.gate.stage.destination());
     }
 
     /// The keyspace has another declaration.
     pub(crate) fn declare(&mut self, now: Time, keyspace: &Keyspace, out: &mut Vec<Effect>) {
         self.follow_gate(keyspace);
-        self.level = keyspace.level.name();
-        self.data.set_level(self.level);
         self.protocol = keyspace.protocol(&self.protocol);
         self.core.reconfigure(self.protocol.clone());
         self.forwarding.set_quorum_reads(self.protocol.read_quorum > 1);

@@ -177,7 +177,7 @@ impl Replica {
                 let executed = self.execute_transfer(now, &request, batch);
                 executed.map(|(response, written)| (ShardResponse::Transfer(response), written))
             }
-            other => Ok((other.refusal(admit::no_watch(self.level)), None)),
+            other => Ok((other.refusal(admit::no_watch(self.data.terms())), None)),
         };
         let (body, written) = match executed {
             Ok(executed) => executed,
@@ -229,7 +229,7 @@ impl Replica {
             Ok(commands) => commands,
             Err(key) => return Ok((TransferResponse::Different(key), None)),
         };
-        let (replies, written) = match admit::refusal(&commands, false, self.level) {
+        let (replies, written) = match admit::refusal(&commands, false, self.data.terms()) {
             Some(refusal) => (vec![refusal], None),
             None => self.make_update(now, &commands, usize::MAX, batch)?,
         };
@@ -248,8 +248,8 @@ impl Replica {
         is_transaction: bool,
         batch: &mut Batch,
     ) -> Result<(ShardResponse, Option<u64>), TableError> {
+        let refusal = admit::refusal(commands, is_transaction, self.data.terms());
         let over_budget = || self.data.transaction_refusal(self.wall_clock.unix_ms(now), 0, commands);
-        let refusal = admit::refusal(commands, is_transaction, self.level);
         if let Some(refusal) = refusal.or_else(|| is_transaction.then(over_budget).flatten()) {
             let replies = vec![refusal; if is_transaction { 1 } else { commands.len() }];
             return Ok((ShardResponse::Replies(replies), None));

@@ -60,6 +60,8 @@ const EXPIRED_MAX: usize = 1_000;
 const EXPIRING_UPDATES_MAX: usize = 50;
 /// Unstable updates may keep this many times the memory of their cached merge state.
 const RECENT_PER_CACHED_BYTE: usize = 4;
+/// How much longer than the previous replica one waits before it evicts for merged updates.
+const EVICTION_DELAY: Duration = Duration::from_secs(1);
 /// How often the deadlines of requests are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -91,7 +93,6 @@ pub struct RecoveredReplica {
 /// A replica of a keyspace without a leader.
 pub struct Replica {
     id: GroupId,
-    level: &'static str,
     admission: crate::declaration::Admission,
     core: Leaderless,
     data: MergedData,
@@ -116,6 +117,8 @@ pub struct Replica {
     deferred: VecDeque<leaderless::Effect>,
     scratch: Vec<leaderless::Effect>,
     has_failed: bool,
+    /// Since when the data of a cache exceeds its limit.
+    full_since: Option<Time>,
     /// Whether the log records a [`Loss`].
     has_loss: bool,
 }
@@ -158,7 +161,6 @@ impl Replica {
         let forwarding = Forwarding::new(id, protocol.read_quorum > 1, seeds.next_u64());
         Ok(Replica {
             id,
-            level,
             admission: crate::declaration::Admission::default(),
             core,
             data,
@@ -177,6 +179,7 @@ impl Replica {
             deferred: VecDeque::new(),
             scratch: Vec::new(),
             has_failed: false,
+            full_since: None,
             has_loss: is_damaged,
         })
     }
@@ -275,7 +278,7 @@ impl Replica {
     pub fn redis_status(&self) -> RedisStatus {
         let lookups = self.data.lookups();
         let memory_bytes = self.data.memory_bytes();
-        RedisStatus { lookups, memory_bytes, ..RedisStatus::default() }
+        RedisStatus { lookups, evicted: self.data.evicted(), memory_bytes, ..RedisStatus::default() }
     }
 
     /// A hash of the data. It is equal on replicas with equal versions.
@@ -358,6 +361,7 @@ impl Replica {
                 self.feed(now, leaderless::Input::Tick { unix_ms }, out);
                 self.responses.sweep(now, out);
                 self.requests.sweep(now, out);
+                self.evict(now, out);
                 self.resume(now, out);
                 self.execute_behind(now, out);
                 self.forwarding.sweep(now, out);
@@ -382,6 +386,7 @@ impl Replica {
             out.push(Effect::Ignored { group: self.id, from, what: InvalidMessage::Command });
         }
         self.decoded = decoded;
+        self.data.set_time(self.wall_clock.unix_ms(now));
         self.feed(now, leaderless::Input::Message { from, message }, out);
         self.decoded.clear();
         self.resume(now, out);
@@ -530,6 +535,30 @@ impl Replica {
             let Some(Update { time, body }) = deleted else { return };
             self.rows.on_changed(now, self.data.changed_rows());
             self.feed(now, leaderless::Input::Write { updates: vec![NewUpdate { time, body }] }, out);
+        }
+    }
+
+    /// A replica evicts for its own writes. Merged ones, or a lower limit, can leave too much nevertheless. If all
+    /// replicas evicted that at once, each would choose other keys. So they wait for different times.
+    fn evict(&mut self, now: Time, out: &mut Vec<Effect>) {
+        if !self.data.dataset().must_evict() || self.is_paused() || self.has_failed || !self.core.has_data() {
+            self.full_since = None;
+            return;
+        }
+        let me = self.core.replica().node;
+        let rank = self.core.replicas().nodes().filter(|node| *node < me).count() as u32;
+        if now.since(*self.full_since.get_or_insert(now)) < EVICTION_DELAY * rank {
+            return;
+        }
+        let unix_ms = self.wall_clock.unix_ms(now);
+        match self.data.evict(self.rows.tables(), self.core.next_dot(), unix_ms, self.seeds.next_u64()) {
+            Ok(Some(Update { time, body })) => {
+                self.publish(out);
+                self.rows.on_changed(now, self.data.changed_rows());
+                self.feed(now, leaderless::Input::Write { updates: vec![NewUpdate { time, body }] }, out);
+            }
+            Ok(None) => {}
+            Err(error) => self.on_merge_failed(now, &error, out),
         }
     }
 

@@ -28,6 +28,7 @@ fn auth(granted: &[(Access, &str, &str)]) -> Auth {
     auth.roles.insert("even".into(), even);
     auth.roles.insert("odd".into(), odd);
     let user = |roles: &[&str]| User {
+        acl: String::new(),
         homes: std::collections::BTreeSet::new(),
         password_hash: None,
         since: 1,

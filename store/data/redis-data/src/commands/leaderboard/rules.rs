@@ -2,7 +2,7 @@
 
 use super::season::Period;
 use crate::failure::Failure;
-use crate::slot::PLACES;
+use crate::slot::{PLACES, can_be_tag};
 use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::parse_integer;
@@ -151,8 +151,8 @@ impl Rules {
             (None, true) if rules.ties == Ties::Member && !name.contains(&b'{') => {
                 Ok(Rules { shards: Some(SHARDS_DEFAULT), ..rules })
             }
-            (None, true) => Err(Failure::made(format!(
-                "ERR this keyspace has shards, and with TIES time or braces in its name, a leaderboard must be in one of \
+            (None, true) if !can_be_tag(name) => Err(Failure::made(format!(
+                "ERR this keyspace has shards, and with braces in its name, a leaderboard must be in one of \
                  them: call it '{{{}}}'",
                 String::from_utf8_lossy(name).replace(['{', '}'], "")
             ))),

@@ -36,7 +36,7 @@ impl Spread {
         Some(Spread::new(name, rules.shards?, rules.best == ScoreOrder::Lowest))
     }
 
-    fn new(name: &Bytes, count: u16, is_lowest_best: bool) -> Spread {
+    pub(super) fn new(name: &Bytes, count: u16, is_lowest_best: bool) -> Spread {
         Spread { shards: spread_names(&[name, &b"@"[..]].concat(), count).collect(), is_lowest_best }
     }
 }

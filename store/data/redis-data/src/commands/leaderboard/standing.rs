@@ -10,6 +10,7 @@ use crate::context::View;
 use crate::entry::UnixMs;
 use crate::failure::{Failure, known};
 use crate::request_budget::{LOOKUP_STEPS, RequestBudget};
+use crate::slot::can_be_tag;
 use crate::spec::CommandResult;
 use crate::value::{Hash, RankQuery, SortedSet, Value};
 use bytes::Bytes;
@@ -17,8 +18,8 @@ use quorate_ranking::Score;
 use quorate_resp::Reply;
 use std::borrow::Cow;
 
-/// The hash field with the rules, under the leaderboard's name.
-pub const RULES_FIELD: &[u8] = b"leaderboard";
+/// The hash field with the rules, under the leaderboard's name. No text is equal to it.
+pub const RULES_FIELD: &[u8] = b"\xffquorate:leaderboard";
 /// The suffix of the key for the hash with the times.
 const TIMES: &str = ":times";
 /// Distinguishes cached replies of leaderboards from those of sorted sets, by the rule for ties.
@@ -34,7 +35,7 @@ pub(super) fn rules(view: &View<'_>, key: &[u8]) -> Result<Option<Rules>, Failur
     check_name(key)?;
     view.budget().note_steps(text.len() as u64);
     let rules = Rules::parse(text.split(|byte| *byte == b' '))?;
-    if rules.shards.is_none() && view.dataset.scope().may_scatter(key) {
+    if rules.shards.is_none() && view.dataset.scope().may_scatter(key) && !can_be_tag(key) {
         return Err(Failure::fixed(
             "ERR this leaderboard comes from a keyspace without shards, and its scores are in other shards: read them \
              with ZRANGE from the keys that begin with its name and @, delete its name, and create it again",
@@ -49,9 +50,8 @@ pub(super) fn check_name(name: &[u8]) -> Result<(), Failure> {
     if name.len() <= NAME_LEN_MAX_BYTES { Ok(()) } else { Err(refusal) }
 }
 
-/// Whether a hash with this field and value is a leaderboard.
-pub(crate) fn are_rules(field: &[u8], value: &[u8]) -> bool {
-    field == RULES_FIELD && Rules::parse(value.split(|byte| *byte == b' ')).is_ok()
+pub(crate) fn is_leaderboard(value: Value<'_>) -> bool {
+    matches!(value, Value::Hash(hash) if hash.get(RULES_FIELD).is_some())
 }
 
 /// Whether these are the rules of a leaderboard whose scores must be in the same shard as its name.
@@ -75,11 +75,11 @@ pub fn declares_leaderboard(command: &str, arguments: &[Bytes]) -> bool {
     }
 }
 
-/// Rejects renaming a leaderboard, because its scores would keep the old name.
+/// Rejects copying or moving a leaderboard, because its scores would keep the old name.
 pub(crate) fn check_stays(view: &View<'_>, key: &[u8]) -> Result<(), Failure> {
     match rules(view, key)? {
         Some(_) => Err(Failure::fixed(
-            "ERR a leaderboard cannot be renamed, because its scores are stored under its name",
+            "ERR a leaderboard cannot be copied, or moved to another database (docs/reference/limits.md)",
         )),
         None => Ok(()),
     }
@@ -99,7 +99,13 @@ pub(super) fn declared(view: &View<'_>, name: &[u8]) -> Result<Rules, Failure> {
 
 /// The key of a season's scores.
 pub(super) fn scores_key(name: &[u8], season: Season) -> Result<Bytes, Failure> {
-    Ok([name, b"@", season.label()?.as_bytes()].concat().into())
+    Ok(own_key(name, season.label()?.as_bytes()))
+}
+
+/// A key that belongs to a leaderboard. It has the slot of the name, so that no split separates them.
+pub(super) fn own_key(name: &[u8], suffix: &[u8]) -> Bytes {
+    if can_be_tag(name) { [name, b"@{", name, b"}:", suffix].concat() } else { [name, b"@", suffix].concat() }
+        .into()
 }
 
 /// The key of the hash with the times.

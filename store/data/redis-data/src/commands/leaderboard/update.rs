@@ -3,7 +3,10 @@
 use super::rules::{Rules, Ties};
 use super::season::Period;
 use super::sharded;
-use super::standing::{RULES_FIELD, Standing, check_name, declared, moment, rules, scores_key, times_key};
+use super::standing::{
+    RULES_FIELD, Standing, check_name, declared, is_leaderboard, moment, own_key, rules, scores_key,
+    times_key,
+};
 use crate::argument::is;
 use crate::commands::sorted_set::{FULL, has_capacity};
 use crate::context::{Edit, View};
@@ -11,12 +14,14 @@ use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::hash_seed::HashSeed;
 use crate::number::parse_score;
+use crate::slot::can_be_tag;
 use crate::spec::CommandResult;
 use crate::value::{StringEncoding, digest};
 use bytes::Bytes;
 use indexmap::IndexMap;
 use quorate_ranking::Score;
 use quorate_resp::{Reply, double_text, parse_double};
+use std::collections::BTreeSet;
 
 const MS: i64 = 1000;
 /// The work to build the keys of a season, and to find them.
@@ -101,7 +106,61 @@ fn season_keys(view: &View<'_>, name: &[u8], rules: &Rules) -> Vec<Bytes> {
 /// The keys to delete with the key `name`: the scores, if it is a leaderboard.
 pub(crate) fn scores_of(view: &View<'_>, name: &[u8]) -> Vec<Bytes> {
     let rules = rules(view, name).ok().flatten();
-    rules.map_or_else(Vec::new, |rules| season_keys(view, name, &rules))
+    let mut keys = rules.map_or_else(Vec::new, |rules| season_keys(view, name, &rules));
+    keys.retain(|key| view.exists(key));
+    keys
+}
+
+/// All keys that a leaderboard may use besides its name, including those of its shards.
+fn all_keys(view: &View<'_>, name: &Bytes, rules: &Rules) -> Vec<Bytes> {
+    let Some(count) = rules.shards else { return season_keys(view, name, rules) };
+    let shards = sharded::Spread::new(name, count, false).shards;
+    shards.into_iter().flat_map(|shard| season_keys(view, &shard, rules).into_iter().chain([shard])).collect()
+}
+
+/// Prepares the renaming of a key: deletes the scores of a leaderboard `to`, and renames those of a leaderboard `name`.
+/// After an error, nothing has changed.
+pub(crate) fn rename_scores(edit: &mut Edit<'_>, name: &Bytes, to: &Bytes) -> Result<(), Failure> {
+    let view = edit.view();
+    let mut replaced = BTreeSet::new();
+    replaced.extend(rules(&view, to)?.into_iter().flat_map(|rules| all_keys(&view, to, &rules)));
+    replaced.retain(|key| key != name && view.exists(key));
+    let Some(own) = rules(&view, name)? else {
+        delete(edit, replaced.into_iter().collect());
+        return Ok(());
+    };
+    check_name(to)?;
+    let is_nested = |outer: &Bytes, inner: &Bytes| inner.starts_with(&[outer, &b"@"[..]].concat());
+    let needs_plain_name = own.shards.is_some() || view.dataset.scope().may_scatter(to);
+    if needs_plain_name && !can_be_tag(to) || is_nested(name, to) || is_nested(to, name) {
+        return Err(Failure::fixed("ERR this leaderboard needs a new name without braces and @"));
+    }
+    let targets = all_keys(&view, to, &own);
+    check_free(&view, targets.iter().filter(|key| !replaced.contains(*key)).cloned().collect())?;
+    let mut pairs: Vec<_> = all_keys(&view, name, &own).into_iter().zip(targets).collect();
+    pairs.retain(|(key, _)| view.exists(key));
+    view.budget().check()?;
+    delete(edit, replaced.into_iter().collect());
+    pairs.into_iter().for_each(|(key, to)| _ = edit.make(Change::Rename { key, to }));
+    Ok(())
+}
+
+/// Runs the command of a user who has no rights for the scores that `target` would have as a leaderboard.
+pub(crate) fn without_declaring(
+    edit: &mut Edit<'_>,
+    target: Option<&Bytes>,
+    write: fn(&mut Edit<'_>) -> CommandResult,
+) -> CommandResult {
+    edit.atomically(|edit| {
+        let reply = write(edit)?;
+        let target = target.and_then(|key| edit.view().peek(key));
+        if target.is_some_and(|entry| is_leaderboard(entry.value)) {
+            return Err(Failure::fixed(
+                "NOPERM a leaderboard needs the permissions for all keys that begin with its name and @",
+            ));
+        }
+        Ok(reply)
+    })
 }
 
 /// `LB.DROP`: deletes the rules and all scores.
@@ -157,7 +216,7 @@ fn add_once(edit: &mut Edit<'_>) -> CommandResult {
     if edit.count() < 6 || edit.count() % 2 == 1 {
         return Err(Failure::wrong_count("lb.add"));
     }
-    let key = Bytes::from([edit.argument(1), &b"@once/"[..], edit.argument(3)].concat());
+    let key = own_key(edit.argument(1), &[&b"once/"[..], edit.argument(3)].concat());
     let digest = edit.arguments[4..].iter().fold(0, |sum, arg| digest::under(sum, arg));
     let digest = format!("{digest:016x}");
     if let Some(record) = edit.view().text(&key)? {

@@ -86,6 +86,7 @@ impl WhileBusy {
             | ShardRequest::Watch(_)
             | ShardRequest::Lock { .. }
             | ShardRequest::ReadValues { .. }
+            | ShardRequest::Rehearse { .. }
             | ShardRequest::DryRun { .. } => WhileBusy::Refuse(request.refusal(busy())),
             _ => WhileBusy::Wait,
         }

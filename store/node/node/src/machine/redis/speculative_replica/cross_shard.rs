@@ -104,6 +104,9 @@ impl SpeculativeReplica {
                 self.queue.put_first(self.participant.unlock(*id));
                 ShardResponse::Done
             }
+            ShardRequest::Prepare { .. } if self.participant.must_yield(&request.body, None) => {
+                ShardResponse::Vote(Vote::Rejected(Refusal::Changed))
+            }
             ShardRequest::Prepare { id, step, .. } => {
                 let mut reply_limit = ReplyLimit::new(request.origin, &self.dataset);
                 let replies =
@@ -187,7 +190,11 @@ impl SpeculativeReplica {
     ) -> Option<ShardResponse> {
         let (step, mut reply_limit) = self.coordinator.own_step(request)?;
         let before = Point::of(&self.dataset, batch);
-        let own = self.run_step(None, step, request.deadline.since(now), &mut reply_limit, batch);
+        let own = if self.participant.must_yield(&request.body, Some(step)) {
+            Err(Refusal::Changed)
+        } else {
+            self.run_step(None, step, request.deadline.since(now), &mut reply_limit, batch)
+        };
         Some(match self.coordinator.decide(now, request, own, actions) {
             Ok(commit) => {
                 assert_eq!(

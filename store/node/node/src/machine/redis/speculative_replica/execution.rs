@@ -96,14 +96,21 @@ impl Execution<'_> {
                 };
                 ShardResponse::Replies(vec![reply])
             }
-            ShardRequest::ReadValues { watched, keys, len_max_bytes } => {
+            ShardRequest::ReadValues { watched, keys, value_max_bytes, len_max_bytes } => {
                 let is_unchanged = self.run_transaction(None, watched, &[], &mut reply_limit);
-                let values = is_unchanged.and_then(|_| self.dataset.read_values(at, keys, *len_max_bytes));
+                let values = is_unchanged
+                    .and_then(|_| self.dataset.read_values(at, keys, *value_max_bytes, *len_max_bytes));
                 values.map_or_else(ShardResponse::Refused, ShardResponse::Values)
             }
-            ShardRequest::DryRun { values, commands, seed } => {
-                self.batch.effects.extend(self.dataset.store_scripts(at, commands));
-                let result = self.dataset.dry_run(at, *seed, values, commands, DRY_RUN_LEN_MAX_BYTES);
+            ShardRequest::Rehearse { watched, commands } => {
+                let is_unchanged = self.run_transaction(None, watched, &[], &mut reply_limit);
+                let rehearsed =
+                    is_unchanged.and_then(|_| self.dataset.rehearse(at, self.rng.next_u64(), commands));
+                rehearsed.map_or_else(ShardResponse::Refused, ShardResponse::Values)
+            }
+            ShardRequest::DryRun(input) => {
+                self.batch.effects.extend(self.dataset.store_scripts(at, &input.commands));
+                let result = self.dataset.dry_run(at, input, DRY_RUN_LEN_MAX_BYTES);
                 result.map_or_else(ShardResponse::Refused, ShardResponse::DryRun)
             }
             // Other modules execute the rest, except what only replicas without a leader understand.

@@ -73,8 +73,10 @@ impl<'a> Uses<'a> {
             }
             (ShardRequest::Watch(keys), _) => of_keys(keys, Access::Read, None),
             (ShardRequest::Lock { id, keys, .. }, _) => of_keys(keys, Access::Lock, Some(*id)),
-            (ShardRequest::ReadValues { watched, .. }, _) => uses(watched, &[], Access::Read, None),
-            (ShardRequest::DryRun { commands, .. }, _) => uses(&[], commands, Access::Read, None),
+            (ShardRequest::ReadValues { watched, .. } | ShardRequest::Rehearse { watched, .. }, _) => {
+                uses(watched, &[], Access::Read, None)
+            }
+            (ShardRequest::DryRun(input), _) => uses(&[], &input.commands, Access::Read, None),
             (ShardRequest::Prepare { step, lock, .. }, _) => {
                 uses(&step.watched, &step.commands, Access::Prepare, *lock)
             }
@@ -88,6 +90,11 @@ impl<'a> Uses<'a> {
 
     fn keys(&self) -> impl Iterator<Item = &'a Bytes> {
         self.watched.iter().map(|(_, key)| *key).chain(self.commands.iter().flat_map(Command::keys))
+    }
+
+    /// Whether it is the write of an optimistic attempt.
+    fn can_begin_again(&self) -> bool {
+        self.lock.is_some() && self.access != Access::Lock
     }
 
     fn takes_locks(&self) -> bool {
@@ -151,6 +158,19 @@ impl Participant {
             .iter()
             .any(|(database, key)| dataset.is_locked(*database, key, uses.access == Access::Lock, at))
             || uses.commands.iter().any(|command| dataset.is_blocked(command, at));
+        let must_wait = if self.is_preceded(&uses) { !uses.can_begin_again() } else { is_prepared };
+        must_wait.then(|| uses.keys().cloned().collect())
+    }
+
+    /// Whether this step of an optimistic attempt must be refused instead of waiting. Its other steps may have locked
+    /// keys that the holder of a lock finds out about only later, so both would wait until that lock expires.
+    pub fn must_yield(&self, body: &ShardRequest, own_step: Option<&Step>) -> bool {
+        let uses = Uses::of(body, own_step);
+        uses.can_begin_again() && self.is_preceded(&uses)
+    }
+
+    /// Whether another router has locked one of the keys, or an earlier request waits for one.
+    fn is_preceded(&self, uses: &Uses<'_>) -> bool {
         let is_of_other = |key| self.router_locks.excludes(key, uses.lock);
         let is_locked = if uses.takes_locks() {
             uses.keys().any(is_of_other)
@@ -163,7 +183,7 @@ impl Participant {
             uses.keys().any(|key| self.waiting.needs(key))
                 || uses.access == Access::Prepare && self.waiting.holds_back_prepares()
         };
-        (is_prepared || is_locked || takes_turns && is_behind()).then(|| uses.keys().cloned().collect())
+        is_locked || takes_turns && is_behind()
     }
 
     /// Whether these effects change a key that a router has locked. A script can do that with undeclared keys.

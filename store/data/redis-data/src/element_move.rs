@@ -5,23 +5,28 @@
 //! what such a command does. Its effect is then a command for each key. The cost does not depend on the size of the
 //! collections.
 
-use quorate_redis_data::Command;
+use crate::command::Command;
+use crate::commands::pop::timeout;
 use quorate_resp::Reply;
 use quorate_types::Bytes;
 
 /// What a command does, given the replies to its reads.
-pub(crate) enum Decision {
+#[derive(Debug)]
+pub enum MoveDecision {
     /// It changes nothing.
     Reply(Reply),
     /// These commands make its changes. Its reply is that of the first one.
     Write(Vec<Command>),
 }
 
-pub(crate) struct ElementMove {
+/// A command that moves or pops elements.
+#[derive(Debug)]
+pub struct ElementMove {
     command: Command,
     kind: Kind,
 }
 
+#[derive(Debug)]
 enum Kind {
     /// From one end of a list to one end of another.
     List {
@@ -35,7 +40,7 @@ enum Kind {
     },
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum End {
     Left,
     Right,
@@ -57,12 +62,19 @@ impl End {
 
 impl ElementMove {
     /// `None` unless `commands` is one such command.
+    #[must_use]
     pub fn of(commands: &[Command]) -> Option<ElementMove> {
         let [command] = commands else { return None };
         let keys = command.keys().count();
         let kind = match (command.spec().name, command.arguments()) {
             ("rpoplpush", _) => Kind::List { from: End::Right, to: End::Left },
             ("lmove", [.., from, to]) => Kind::List { from: End::parse(from)?, to: End::parse(to)? },
+            ("brpoplpush", [.., seconds]) if timeout(seconds).is_ok() => {
+                Kind::List { from: End::Right, to: End::Left }
+            }
+            ("blmove", [.., from, to, seconds]) if timeout(seconds).is_ok() => {
+                Kind::List { from: End::parse(from)?, to: End::parse(to)? }
+            }
             ("smove", _) => Kind::Set,
             ("lmpop" | "zmpop", _) if command.arguments().len() > 2 + keys => Kind::Pop { keys },
             _ => return None,
@@ -72,6 +84,7 @@ impl ElementMove {
     }
 
     /// The reads that decide what the command does.
+    #[must_use]
     pub fn reads(&self) -> Vec<Command> {
         let arguments = self.command.arguments();
         let source = &arguments[1];
@@ -91,23 +104,24 @@ impl ElementMove {
     }
 
     /// Decides with the replies to [`ElementMove::reads`]. Like Redis, it ignores the target if the source is missing.
-    pub fn decide(&self, replies: &[Reply]) -> Decision {
+    #[must_use]
+    pub fn decide(&self, replies: &[Reply]) -> MoveDecision {
         let arguments = self.command.arguments();
         let source = &arguments[1];
         let target = &arguments[2];
         let error = replies.iter().find(|reply| reply.is_error());
         match (&self.kind, &replies[0], error) {
             (Kind::List { .. }, Reply::Null, _) | (Kind::Set, Reply::Integer(0), _) => {
-                Decision::Reply(replies[0].clone())
+                MoveDecision::Reply(replies[0].clone())
             }
-            (_, _, Some(error)) => Decision::Reply(error.clone()),
-            (Kind::List { from, to }, Reply::Bulk(element), _) => Decision::Write(vec![
+            (_, _, Some(error)) => MoveDecision::Reply(error.clone()),
+            (Kind::List { from, to }, Reply::Bulk(element), _) => MoveDecision::Write(vec![
                 self.build(from.choose("LPOP", "RPOP"), [source]),
                 self.build(to.choose("LPUSH", "RPUSH"), [target, element]),
             ]),
-            (Kind::List { .. }, other, _) => Decision::Reply(other.clone()),
-            (Kind::Set, ..) if replies[2] == Reply::Integer(0) => Decision::Reply(Reply::Integer(0)),
-            (Kind::Set, ..) => Decision::Write(vec![
+            (Kind::List { .. }, other, _) => MoveDecision::Reply(other.clone()),
+            (Kind::Set, ..) if replies[2] == Reply::Integer(0) => MoveDecision::Reply(Reply::Integer(0)),
+            (Kind::Set, ..) => MoveDecision::Write(vec![
                 self.build("SREM", [source, &arguments[3]]),
                 self.build("SADD", [target, &arguments[3]]),
             ]),
@@ -117,7 +131,7 @@ impl ElementMove {
                 let one = Bytes::from("1");
                 let options = &arguments[2 + keys..];
                 let own = [&one, &arguments[2 + first]].into_iter().chain(options);
-                Decision::Write(vec![self.build(self.command.spec().name, own)])
+                MoveDecision::Write(vec![self.build(self.command.spec().name, own)])
             }
         }
     }
