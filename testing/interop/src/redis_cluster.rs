@@ -122,6 +122,27 @@ impl Endpoint {
         cluster.wait_until_ready()
     }
 
+    /// Changes the shards: converts the keyspace in every fourth round, beginning with the first, and otherwise splits
+    /// one.
+    ///
+    /// # Errors
+    /// The output of the command that failed.
+    pub fn reshard(&self, round: u64) -> Result<(), String> {
+        let Endpoint::Started(cluster) = self else { return Ok(()) };
+        let convert = format!("keyspace alter redis --replicas 3 --shards {} --yes", 1 + round / 4 % 3);
+        let line = if round.is_multiple_of(4) { &convert } else { "keyspace split redis" };
+        let output = std::process::Command::new(&cluster.binary)
+            .args(line.split(' '))
+            .args(["--endpoints", &cluster.client_address])
+            .output();
+        let output = output.map_err(|error| error.to_string())?;
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(format!("{line}: {}", String::from_utf8_lossy(&output.stderr)))
+        }
+    }
+
     /// Checks that no node has panicked.
     ///
     /// # Errors

@@ -4,7 +4,7 @@
 //! must have the same bytes. Where Redis leaves the response open, any allowed one is accepted, and counted with the
 //! reason. In the middle of some sequences, nodes are killed and restarted.
 
-use crate::redis_cluster::{Endpoint, TARGET_USAGE, Target};
+use crate::redis_cluster::{Endpoint, Kind, TARGET_USAGE, Target};
 use crate::redis_differences::Differences;
 use quorate_redis_oracle::{Connection, Pair, Script, Server, compare, compare_clients, reason, sequence};
 use quorate_resp::Protocol;
@@ -16,7 +16,8 @@ const USAGE: &str = "options:
   --endpoint HOST:PORT   compare this server instead of a new cluster; it loses all its data
   --sequences N          sequences for each version of the protocol (1000)
   --seed N               seed of the first sequence (1)
-  --restarts N           in so many sequences, kill and restart nodes (6)";
+  --restarts N           in so many sequences, kill and restart nodes (6)
+  --splits N             in so many sequences, split a shard or convert the keyspace (0)";
 const PROTOCOLS: [Protocol; 2] = [Protocol::Resp2, Protocol::Resp3];
 /// The step before which nodes are restarted. Most keys exist then, and some writes still follow.
 const RESTART_STEP: usize = 15;
@@ -30,6 +31,7 @@ pub struct Options {
     sequences: u64,
     seed: u64,
     restarts: u64,
+    splits: u64,
     /// Whether to compare what subscribers receive. That depends on short timeouts.
     has_subscribers: bool,
 }
@@ -37,7 +39,7 @@ pub struct Options {
 impl Options {
     /// The short form.
     pub const SMOKE: Options =
-        Options { endpoint: None, sequences: 10, seed: 1, restarts: 1, has_subscribers: false };
+        Options { endpoint: None, sequences: 10, seed: 1, restarts: 1, splits: 0, has_subscribers: false };
 
     fn parse(arguments: &[String]) -> Result<Options, String> {
         let mut options = Options { sequences: 1_000, restarts: 6, has_subscribers: true, ..Options::SMOKE };
@@ -49,12 +51,14 @@ impl Options {
                 "--endpoint" => options.endpoint = Some(value.clone()),
                 "--sequences" => options.sequences = number()?,
                 "--seed" => options.seed = number()?,
+                "--splits" => options.splits = number()?,
                 "--restarts" => options.restarts = number()?,
                 other => return Err(format!("unknown option {other:?}\n{usage}")),
             }
         }
         if options.endpoint.is_some() {
             options.restarts = 0;
+            options.splits = 0;
         }
         Ok(options)
     }
@@ -87,7 +91,7 @@ pub fn start_redis() -> Result<Server, String> {
 /// # Errors
 /// The differences that are not documented.
 pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(), String> {
-    let mut differences = Differences::new(endpoint.kind());
+    let mut differences = Differences::new(if options.splits > 0 { Kind::Sharded } else { endpoint.kind() });
     for protocol in PROTOCOLS {
         let mut found = compare(Script::Connection, redis.address(), endpoint.address(), protocol);
         if options.has_subscribers {
@@ -99,6 +103,7 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
     let total = options.sequences * PROTOCOLS.len() as u64;
     let mut compared = 0;
     let mut restarts = 0;
+    let mut splits = 0;
     let mut free = BTreeMap::<String, u64>::new();
     let runs = PROTOCOLS.into_iter().flat_map(|protocol| seeds().map(move |seed| (protocol, seed)));
     for (number, (protocol, seed)) in (1..).zip(runs) {
@@ -112,6 +117,10 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
             pair.reconnect(Connection::open(endpoint.address(), protocol));
             restarts += 1;
         }
+        if outcome.is_ok() && number * options.splits >= (splits + 1) * total {
+            endpoint.reshard(splits)?;
+            splits += 1;
+        }
         let outcome = outcome.and_then(|()| pair.run(&steps[RESTART_STEP..]));
         if let Ok(differed) = &outcome {
             compared += steps.len();
@@ -124,7 +133,9 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
             differences.note(&text[last..], &context);
         }
     }
-    println!("redis-diff: {compared} responses compared, with {restarts} restarts");
+    println!(
+        "redis-diff: {compared} responses compared, with {restarts} restarts and {splits} changes of shards"
+    );
     for (command, count) in free {
         println!("  allowed    {count:>5} times: {command}: {}", reason(&command).unwrap_or_default());
     }

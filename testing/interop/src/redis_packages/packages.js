@@ -1,14 +1,11 @@
 // Each function lets a library do its main job: once in peace, and once while the leader is killed. Arguments: the ports
-// of the nodes for Redis clients, and `--shards` if the keyspace has shards, so that there are several leaders.
+// of the nodes for Redis clients.
 
 const assert = require('node:assert');
 const { default: Redis } = require('ioredis');
 
 const ports = process.argv.slice(1).map(Number).filter(Boolean);
-const hasShards = process.argv.includes('--shards');
 const client = (node = 0) => new Redis({ port: ports[node % ports.length] }).on('error', () => {});
-// With shards, the prefix becomes a hash tag, which keeps all keys of a queue in one shard.
-const tag = (prefix) => (hasShards ? `{${prefix}}` : prefix);
 
 // Asks a node with a connection of its own.
 const ask = async (port, ...command) => {
@@ -86,7 +83,7 @@ const jobs = {
   async bull() {
     const Bull = require('bull');
     const settings = { lockDuration: 4000, stalledInterval: 2000 };
-    const queue = new Bull('bull', { redis: { port: ports[0] }, prefix: tag('bull'), settings });
+    const queue = new Bull('bull', { redis: { port: ports[0] }, settings });
     queue.on('error', () => {});
     queue.process(async (job) => job.data.number * 2);
     const jobs = await Promise.all([1, 2, 3].map((number) => queue.add({ number })));
@@ -95,7 +92,7 @@ const jobs = {
 
   async 'bee-queue'() {
     const Bee = require('bee-queue');
-    const queue = new Bee('bee', { redis: { port: ports[0] }, prefix: tag('bq') });
+    const queue = new Bee('bee', { redis: { port: ports[0] } });
     queue.process(async (job) => job.data.number * 2);
     const result = new Promise((resolve) => queue.on('job succeeded', (_, value) => resolve(value)));
     await queue.createJob({ number: 4 }).save();
@@ -172,7 +169,7 @@ const jobs = {
     const { Queue, QueueEvents, Worker } = require('bullmq');
     const port = (await isLeader(ports[0])) ? ports[1] : ports[0];
     const connection = { port, maxRetriesPerRequest: null };
-    const prefix = tag('bull');
+    const prefix = 'bull';
     const queue = new Queue('bullmq', { connection, prefix });
     const events = new QueueEvents('bullmq', { connection, prefix });
     await events.waitUntilReady();

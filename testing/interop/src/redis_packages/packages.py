@@ -25,11 +25,6 @@ def client(node):
     return redis.Redis(port=PORTS[node % len(PORTS)])
 
 
-def tag(name):
-    """With shards, the name becomes a hash tag, which keeps all keys that contain it in one shard."""
-    return f"{{{name}}}" if HAS_SHARDS else name
-
-
 def kill_leader():
     """Kills the process of the last node that leads, which is restarted after a few seconds."""
     for node in reversed(range(len(PORTS))):
@@ -120,7 +115,7 @@ def dramatiq():
     import dramatiq as library
     from dramatiq.brokers.redis import RedisBroker
 
-    broker, done = RedisBroker(port=PORTS[0], namespace=tag("dramatiq")), []
+    broker, done = RedisBroker(port=PORTS[0]), []
     library.set_broker(broker)
     job = library.actor(lambda number: done.append(number), actor_name="job")
     worker = library.Worker(broker, worker_timeout=100)
@@ -158,8 +153,6 @@ def celery():
     from celery.contrib.testing.worker import start_worker
 
     app = Celery("celery", broker=URL, backend=URL)
-    if HAS_SHARDS:
-        app.conf.broker_transport_options = {"global_keyprefix": tag("celery")}
 
     @app.task
     def add(a, b):
@@ -178,7 +171,7 @@ def saq():
         return number * 2
 
     async def main():
-        queue = Queue.from_url(URL, name=tag("saq"))
+        queue = Queue.from_url(URL, name="saq")
         await queue.connect()
         worker = Worker(queue, functions=[("double", double)], concurrency=2)
         running = asyncio.create_task(worker.start())
