@@ -17,7 +17,8 @@ const LATE_ROUND_TRIPS_MIN: u64 = 3;
 
 pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Finding>) {
     out.extend(cluster.statuses.iter().filter_map(|(name, status)| crashes(name, status)));
-    out.extend([lossy(cluster), elections(keyspaces)].into_iter().flatten());
+    let lossy = lossy(cluster, out);
+    out.extend([lossy, elections(keyspaces)].into_iter().flatten());
 }
 
 fn crashes(name: &str, status: &NodeStatus) -> Option<Finding> {
@@ -38,7 +39,13 @@ fn crashes(name: &str, status: &NodeStatus) -> Option<Finding> {
     Some(finding)
 }
 
-fn lossy(cluster: &Cluster<'_>) -> Option<Finding> {
+fn lossy(cluster: &Cluster<'_>, found: &[Finding]) -> Option<Finding> {
+    // TCP repeats all that it sends over a broken link, and the counter is one for all links of a node.
+    let broken = found.iter().filter(|finding| finding.kind == Kind::LinkBroken);
+    let ends: Vec<&str> = broken
+        .flat_map(|finding| finding.subject.node.iter().chain(&finding.subject.peer))
+        .map(String::as_str)
+        .collect();
     let has_late_peer = |status: &NodeStatus| {
         status
             .members
@@ -48,6 +55,7 @@ fn lossy(cluster: &Cluster<'_>) -> Option<Finding> {
     let senders: Vec<_> = cluster
         .statuses
         .iter()
+        .filter(|(name, _)| !ends.contains(&&name[..]))
         .filter(|(_, status)| {
             status.retransmitted_permille >= RETRANSMITTED_MIN_PERMILLE && has_late_peer(status)
         })

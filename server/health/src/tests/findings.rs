@@ -42,6 +42,13 @@ const CASES: &[Case] = &[
         "warning link-lossy n2",
     ),
     (
+        |world| {
+            world.cut(1, 2);
+            (world.node(2).retransmitted_permille, world.node(2).members[0].late_round_trips) = (90, 9);
+        },
+        "warning link-broken n1 n2",
+    ),
+    (
         |world| (1..=3).for_each(|node| world.node(node).settings = [("a".to_owned(), name(node))].into()),
         "warning settings-differ",
     ),
