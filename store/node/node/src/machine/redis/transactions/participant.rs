@@ -328,7 +328,11 @@ mod tests {
             lock(2, "c"),
         ];
         let wait =
-            [execute("DEL a"), execute("DEL b"), lock(2, "b"), prepare("GET a", Some(2)), execute("FLUSHDB")];
+            [execute("DEL a"), execute("DEL b"), lock(2, "b"), prepare("GET a", None), execute("FLUSHDB")];
+        // The write of another optimistic attempt is refused instead.
+        let yields =
+            [Some(2), Some(1), None].map(|lock| participant.must_yield(&prepare("GET a", lock), None));
+        assert_eq!(yields, [true, false, false]);
         check(&participant, &dataset, &pass, &wait);
         assert_eq!([2, 1].map(|id| participant.unlock(LockId(id)).len()), [0, 1]);
         assert!(participant.is_idle());
