@@ -27,6 +27,8 @@ pub struct Options {
     pub index_gap: u64,
     /// It differs between nodes and starts.
     pub seed: u64,
+    /// The CPU cores of the node.
+    pub cores: usize,
 }
 
 /// The decisions of one node.
@@ -35,6 +37,7 @@ pub struct Controller {
     /// The survey that the next decision about a repair or a purge waits for, and until when.
     survey: Option<(CallId, Time)>,
     policy: ShardPolicy,
+    cores: usize,
     jobs: Jobs,
     upkeep_at: Time,
     observe_at: Time,
@@ -60,6 +63,7 @@ impl Controller {
             repair: Repair::new(options.repair_after),
             survey: None,
             policy: ShardPolicy::default(),
+            cores: options.cores,
             jobs: Jobs::new(options.seed, options.index_gap),
             upkeep_at: now,
             check_backup_at: now,
@@ -199,6 +203,7 @@ impl Controller {
             leads_list: cluster.leads,
             silent: list.voters().filter(|id| !cluster.liveness.responds(*id)).collect(),
             is_disk_low: cluster.is_disk_low,
+            cores: self.cores,
         };
         for proposal in self.policy.step(now, &surroundings, shards) {
             match proposal {

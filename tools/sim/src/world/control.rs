@@ -57,6 +57,7 @@ impl World {
         let options = Options {
             repair_after: repair_after_ms.map(Duration::from_millis),
             index_gap: INDEX_GAP,
+            cores: 1,
             seed: self.env.timeline.decide(Topic::Control, id).next_u64(),
         };
         let host = &mut self.hosts[&id];

@@ -1,8 +1,9 @@
 //! The usage of one shard over time.
 
-use crate::{RedisStatus, ShardStatus};
+use crate::{RedisRequest, RedisStatus, ShardStatus};
 use quorate_membership::{ClusterMetadata, Usage};
-use quorate_types::{GroupId, Time};
+use quorate_redis_data::{Command, ShardRequest, bucket};
+use quorate_types::{GroupId, Rng, Time};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -23,6 +24,8 @@ const DECLINE: Duration = Duration::from_secs(300);
 const CORRECTION: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(20);
 /// With fewer samples, a few slow commands cause the load, and it is unknown whether a split would help.
 const SAMPLES_MIN: u64 = 32;
+/// Further keys of a request would cost time, and rarely change its sample.
+const SAMPLED_KEYS_MAX: usize = 8;
 
 /// A shard with `replicas` that this node leads.
 #[derive(Clone, Default, Debug)]
@@ -63,6 +66,49 @@ pub struct Load {
     pub busy: Duration,
     /// A random part of the requests, counted by their buckets.
     pub samples: BTreeMap<u8, u64>,
+    /// How many of them use keys of several buckets together. A split can make these many times slower.
+    pub joint_samples: u64,
+}
+
+/// The keys of one request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Sample {
+    bucket: u8,
+    is_joint: bool,
+}
+
+impl Sample {
+    /// Looks at a random request, and in a pipeline at a random command. `None` if that has no key.
+    pub fn draw(rng: &mut Rng, requests: &[RedisRequest]) -> Option<Sample> {
+        let mut below = |count: usize| rng.below(count.max(1) as u64) as usize;
+        let commands = match &requests.get(below(requests.len()))?.body {
+            ShardRequest::Commands(commands) => std::slice::from_ref(commands.get(below(commands.len()))?),
+            ShardRequest::Transaction { commands, .. } => commands,
+            across_shards => {
+                let key = across_shards.client_commands()?.find_map(Command::first_key)?;
+                return Some(Sample { bucket: bucket(key), is_joint: true });
+            }
+        };
+        let mut buckets =
+            commands.iter().flat_map(Command::keys).take(SAMPLED_KEYS_MAX).map(|key| bucket(key));
+        let first = buckets.next()?;
+        Some(Sample { bucket: first, is_joint: buckets.any(|other| other != first) })
+    }
+}
+
+impl Load {
+    /// Records one step of the state machine.
+    pub fn note(&mut self, took: Duration, sample: Option<Sample>) {
+        self.busy += took;
+        if let Some(Sample { bucket, is_joint }) = sample {
+            *self.samples.entry(bucket).or_default() += 1;
+            self.joint_samples += u64::from(is_joint);
+        }
+    }
+
+    fn is_mostly_joint(&self) -> bool {
+        2 * self.joint_samples > self.samples.values().sum()
+    }
 }
 
 /// A shard since it has had this leader and these buckets.
@@ -110,7 +156,7 @@ impl Led {
 
     /// Whether its leader was too busy in the last period, with requests that splits can divide.
     pub fn is_overloaded(&self) -> bool {
-        self.overload().is_some_and(|load| hot_bucket(load).is_none())
+        self.overload().is_some_and(|load| hot_bucket(load).is_none() && !load.is_mostly_joint())
     }
 
     fn overload(&self) -> Option<&Load> {
@@ -122,6 +168,7 @@ impl Led {
     fn add(&mut self, now: Time, more: &Load) {
         let (begun_at, load) = &mut self.period;
         load.busy += more.busy;
+        load.joint_samples += more.joint_samples;
         more.samples.iter().for_each(|(bucket, count)| *load.samples.entry(*bucket).or_default() += count);
         if now.since(*begun_at) >= PERIOD {
             let permille = load.busy.as_millis() * 1000 / now.since(*begun_at).as_millis();

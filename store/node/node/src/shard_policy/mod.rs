@@ -4,7 +4,7 @@
 //! follow a short peak.
 //!
 //! **Idea:** each node observes the shards that it leads. It reports their usage to the list of members: growth soon,
-//! and a decline late. It proposes a split if that lets other nodes take bytes or load. The leader of the list
+//! and a decline late. It proposes a split if that lets other nodes or cores take bytes or load. The leader of the list
 //! proposes moves once the reports have settled.
 //!
 //! **Invariant:** while sizes, load and members stay the same, it proposes nothing. No guarantee depends on it, and
@@ -16,7 +16,7 @@ mod tests;
 
 use crate::declaration::{Declarations, Keyspace};
 use led::Led;
-pub use led::{Load, Observation};
+pub use led::{Load, Observation, Sample};
 use quorate_membership::{ClusterMetadata, MemberCommand, Usage};
 use quorate_types::{CollectMap, GroupId, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +40,8 @@ pub struct Surroundings<'a> {
     pub silent: BTreeSet<NodeId>,
     /// Splits and moves need disk space.
     pub is_disk_low: bool,
+    /// The CPU cores of this node.
+    pub cores: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -98,7 +100,8 @@ impl ShardPolicy {
                 }
                 let is_large =
                     shard.len_bytes > keyspace.split_len_bytes() && cluster.has_spare_nodes(keyspace);
-                let is_due = is_large || led.is_overloaded() && cluster.has_room_for(usage);
+                let is_due = is_large
+                    || led.is_overloaded() && (cluster.has_room_for(usage) || cluster.has_cores_for(usage));
                 let at = entry.shard_set().middle(shard.group.number());
                 due.extend(at.filter(|_| is_due && !shard.must_stay_whole).map(|at| (at, usage)));
             }
@@ -147,6 +150,14 @@ impl Surroundings<'_> {
 
     fn has_spare_nodes(&self, keyspace: &Keyspace) -> bool {
         keyspace.replicas.is_some_and(|replicas| self.holders().count() > replicas.into())
+    }
+
+    /// Whether this node could execute twice the load of a shard. Clients and peers need half of its cores.
+    fn has_cores_for(&self, shard: Usage) -> bool {
+        let placed = self.list.shards_placed_on(self.me).filter_map(|group| self.list.usage.get(&group));
+        let all: usize = placed.map(|usage| usize::from(usage.busy_permille)).sum();
+        let busy = usize::from(shard.busy_permille);
+        all.max(busy) + busy <= self.cores * 1000 / 2
     }
 
     /// Whether another node would still be clearly less busy than this one is now, with half of a shard.

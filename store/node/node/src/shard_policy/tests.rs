@@ -2,8 +2,10 @@
 
 use super::{Load, Observation, Proposal, ShardPolicy, Surroundings};
 use crate::declaration::{Change, Data, Declarations, Keyspace};
+use crate::{Origin, RedisRequest};
 use quorate_membership::{ClusterMetadata, Member, MemberCommand};
-use quorate_types::{GroupId, NodeId, Rng, ShardSet, Time};
+use quorate_redis_data::{Command, ShardRequest};
+use quorate_types::{GroupId, NO_WAITER, NodeId, Rng, ShardSet, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +22,8 @@ struct World {
     silent: BTreeSet<NodeId>,
     must_stay_whole: bool,
     is_disk_low: bool,
+    cores: usize,
+    joint_percent: u64,
 }
 
 fn member(id: u64) -> Member {
@@ -51,7 +55,9 @@ impl World {
         let buckets =
             || self.shards().buckets(group.number()).map(|at| (at as u8, self.buckets[at as usize]));
         let samples: BTreeMap<u8, u64> = buckets().map(|(at, (_, ms))| (at, ms)).collect();
-        let load = Load { busy: Duration::from_millis(samples.values().sum()), samples };
+        let all: u64 = samples.values().sum();
+        let load =
+            Load { busy: Duration::from_millis(all), samples, joint_samples: all * self.joint_percent / 100 };
         let len_bytes = buckets().map(|(_, (mib, _))| mib << 20).sum();
         Observation { group, len_bytes, load, must_stay_whole: self.must_stay_whole }
     }
@@ -76,7 +82,15 @@ impl World {
         let led = list.groups.keys().filter(|group| list.placement(**group).unwrap().leader == me);
         let led: Vec<_> = led.map(|group| self.observe(*group)).collect();
         let declarations = &Declarations::of_catalog(&list.catalog).unwrap();
-        let cluster = Surroundings { me, list, declarations, leads_list: me.0 == 1, silent, is_disk_low };
+        let cluster = Surroundings {
+            me,
+            list,
+            declarations,
+            leads_list: me.0 == 1,
+            silent,
+            is_disk_low,
+            cores: self.cores,
+        };
         let proposals = self.policies.entry(me).or_default().step(self.now, &cluster, &led);
         for proposal in &proposals {
             match proposal {
@@ -136,6 +150,31 @@ fn lasting_load_splits_a_shard_if_another_node_has_room() {
     assert_eq!(shards_after(3, 2, 200), (1, 1), "half a core");
     assert_eq!(shards_after(1, 3, 200), (1, 1), "no other node");
     assert!(shards_after(3, 500, 900).0 <= 6, "all nodes are busy");
+}
+
+#[test]
+fn a_busy_shard_splits_for_spare_cores_unless_its_keys_are_used_together() {
+    for (nodes, cores, joint_percent, shards) in
+        [(1, 2, 0, 1), (1, 4, 0, 2), (1, 4, 40, 2), (1, 4, 60, 1), (3, 2, 60, 1)]
+    {
+        let mut world = World { cores, joint_percent, ..World::new(nodes, (0, 3)) };
+        world.run(200);
+        assert_eq!(world.shards().len(), shards, "{nodes} nodes, {cores} cores, {joint_percent} %");
+    }
+}
+
+#[test]
+fn only_keys_of_several_buckets_count_as_used_together() {
+    for (line, expect) in
+        [("GET a", 0), ("MSET {a}1 1 {a}2 2", 0), ("MSET a 1 b 2", 1), ("EVAL s 1 a", 0), ("EVAL s 2 a b", 1)]
+    {
+        let command = Command::parse(line.split(' ').map(Into::into).collect(), 0).unwrap();
+        let request =
+            RedisRequest::new(Origin::Here(NO_WAITER), ShardRequest::Commands(vec![command]), Time(0));
+        let mut load = Load::default();
+        load.note(Duration::ZERO, super::Sample::draw(&mut Rng::new(1), &[request]));
+        assert_eq!((load.samples.len(), load.joint_samples), (1, expect), "{line}");
+    }
 }
 
 /// Five nodes with 16 shards of the same size.
