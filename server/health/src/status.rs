@@ -374,6 +374,9 @@ pub struct ReplicaStatus {
     pub can_evict: bool,
     /// The memory limit that the keyspace needs if this shard splits. 0 without a limit, or if the halves are even.
     pub split_needs_bytes: u64,
+    /// The last command since the start of the node that shards would have refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unshardable: Option<RecentCommand>,
     /// Whether its data differs from the leader's.
     pub has_diverged: bool,
     /// What the disk has damaged, until that is repaired.
@@ -593,4 +596,12 @@ pub struct ScrubStatus {
 pub struct FoundDamage {
     pub unix_s: u64,
     pub description: String,
+}
+
+/// When a Redis command was executed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RecentCommand {
+    /// In uppercase.
+    pub name: String,
+    pub unix_s: u64,
 }

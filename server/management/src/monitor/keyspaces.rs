@@ -3,8 +3,8 @@
 use super::names::Names;
 use quorate_driver::{AutoCompaction, Handle, Keyspace, RedisShard};
 use quorate_health::status::{
-    CatchUp, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus, ReplicaDamage, ReplicaStatus,
-    ShardStatus, SplitStatus,
+    CatchUp, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus, RecentCommand, ReplicaDamage,
+    ReplicaStatus, ShardStatus, SplitStatus,
 };
 use quorate_kv::AlarmKind;
 use quorate_membership::ClusterMetadata;
@@ -75,6 +75,10 @@ fn data(shard: &Keyspace) -> ReplicaStatus {
         len_bytes,
         can_evict,
         split_needs_bytes: status.split_needs_bytes,
+        unshardable: status.unshardable.map(|last| RecentCommand {
+            name: last.command.to_uppercase(),
+            unix_s: last.at_ms.unsigned_abs() / 1000,
+        }),
         has_diverged: shard.diverged().is_some(),
         damage: damage(shard),
         ..Default::default()

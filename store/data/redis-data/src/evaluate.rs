@@ -97,9 +97,9 @@ impl Dataset {
     #[must_use]
     pub fn read(&self, now: UnixMs, seed: u64, command: &Command) -> Reply {
         let Run::Read(read) = command.spec.run else { panic!("`{}` does not only read", command.spec.name) };
-        if self.scope().is_limited()
-            && let Some(refusal) = self.size_refusal(command)
-        {
+        if !self.scope().is_limited() {
+            self.note_size(now, command);
+        } else if let Some(refusal) = self.size_refusal(command) {
             return refusal;
         }
         self.state().uses().begin(now.0, seed);
@@ -342,6 +342,7 @@ impl Dataset {
         if self.scope().is_limited() || command.is_rehearsed() {
             self.run_in_shard(now, seed, command, effects)
         } else {
+            self.note_size(now, command);
             self.run_here(now, seed, command, effects)
         }
     }

@@ -15,7 +15,7 @@ use crate::effect::Effect;
 use crate::element_move::{ElementMove, MoveDecision};
 use crate::entry::UnixMs;
 use crate::refusal::Refusal;
-use crate::scope::Key;
+use crate::scope::{Key, Unshardable};
 use crate::slot::slot;
 use crate::spec::{BlockingResult, Keys};
 use bytes::Bytes;
@@ -110,6 +110,21 @@ impl Dataset {
         let values = keys.into_iter().filter_map(|key| self.get(command.database, key));
         let len_bytes: usize = values.map(|held| held.value.memory_bytes()).sum();
         (len_bytes > WHOLE_VALUES_MAX_BYTES).then(too_large)
+    }
+
+    /// The last command on this replica that a keyspace with shards would have refused.
+    #[must_use]
+    pub fn unshardable(&self) -> Option<Unshardable> {
+        self.scope().unshardable()
+    }
+
+    /// In a keyspace without shards, records whether a command is too large for one with shards.
+    #[inline]
+    pub(crate) fn note_size(&self, now: UnixMs, command: &Command) {
+        let has_one_key = matches!(command.spec.keys, Keys::Every { first: 1, last: 1, .. });
+        if !has_one_key && self.size_refusal(command).is_some() {
+            self.scope().note_unshardable(now.0, command.spec.name);
+        }
     }
 
     pub(crate) fn run_in_shard(

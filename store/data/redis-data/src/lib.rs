@@ -121,6 +121,7 @@ pub use request::{Request, Response, Watched};
 pub use request_budget::RequestLimit;
 pub use rights::{Rights, Span};
 pub use rows::{COVERAGE_POINTS, TABLES};
+pub use scope::Unshardable;
 pub use shard_request::{
     BarrierRequest, CrossShardTransaction, Decision, DryRun, DryRunInput, LockId, SESSION_LOST, ShardRequest,
     ShardResponse, Step, Vote,

@@ -4,7 +4,7 @@ use crate::call::RemoteCall;
 use crate::refusal::Refusal;
 use crate::slot::{SLOTS, has_tag, slot};
 use bytes::Bytes;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
@@ -16,6 +16,16 @@ pub(crate) struct KeyScope {
     dry_run: Option<Box<DryRunKeys>>,
     /// The first thing that a script has lacked.
     missing: Option<Refusal>,
+    unshardable: Cell<Option<Unshardable>>,
+}
+
+/// A command that has worked only because its keyspace has no shards. The newer one is the greater one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Unshardable {
+    /// Milliseconds since 1970.
+    pub at_ms: i64,
+    /// In lowercase.
+    pub command: &'static str,
 }
 
 /// A database and a key.
@@ -91,6 +101,14 @@ impl KeyScope {
     /// Notes what a script lacks. Later scripts of its transaction do not count, because they miss its changes.
     pub(crate) fn note_missing(&mut self, missing: Refusal) {
         self.missing.get_or_insert(missing);
+    }
+
+    pub(crate) fn note_unshardable(&self, at_ms: i64, command: &'static str) {
+        self.unshardable.set(Some(Unshardable { at_ms, command }));
+    }
+
+    pub(crate) fn unshardable(&self) -> Option<Unshardable> {
+        self.unshardable.get()
     }
 
     pub(crate) fn take_missing(&mut self) -> Option<Refusal> {

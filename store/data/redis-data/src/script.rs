@@ -339,6 +339,9 @@ impl Commands {
         {
             return refusal;
         }
+        if command.first_key().is_none() {
+            self.dataset.scope().note_unshardable(self.now.0, spec.name);
+        }
         if let Some(resource_limit) = self.rules.resource_limit.filter(|_| spec.may_take_memory()) {
             return resource_limit.refusal();
         }

@@ -1,6 +1,6 @@
 //! Redis data on one node, for operators.
 
-use quorate_redis_data::{CacheUsage, Lookups};
+use quorate_redis_data::{CacheUsage, Lookups, Unshardable};
 use quorate_types::Time;
 use std::ops::Add;
 
@@ -36,6 +36,8 @@ pub struct RedisStatus {
     /// The memory limit that the keyspace needs if this shard splits. 0 without a limit, or if the halves are even.
     /// Up to a second old.
     pub split_needs_bytes: u64,
+    /// The last command on this node that a keyspace with shards would have refused.
+    pub unshardable: Option<Unshardable>,
     /// Only for a single shard of a keyspace that evicts keys.
     pub cache: Option<CacheUsage>,
     /// This node has everything that was acknowledged before this time of its own clock. Only for a replica that serves
@@ -68,6 +70,7 @@ impl Add for RedisStatus {
             shares_pages: self.shares_pages || other.shares_pages,
             split_needs_bytes: self.split_needs_bytes.max(other.split_needs_bytes),
             cache: None,
+            unshardable: self.unshardable.max(other.unshardable),
             up_to_date_at: self.up_to_date_at.min(other.up_to_date_at),
         }
     }

@@ -516,6 +516,7 @@ impl SpeculativeReplica {
             memory_bytes: self.dataset.memory_bytes(),
             shares_pages: self.shares_pages(),
             cache: self.cache_usage(),
+            unshardable: self.dataset.unshardable(),
             transactions: self.coordinator.commits(),
             conflicts: self.coordinator.conflicts(),
             ..self.counted
