@@ -20,7 +20,7 @@ x-node: &node
 
 # Each flag of `quorate serve` has a variable.
 x-settings: &settings
-  QUORATE_DATA: /var/lib/quorate
+  QUORATE_DATA_DIR: /var/lib/quorate
   # On a second volume, so that empty data volumes never found another cluster.
   QUORATE_MEMBERS_FILE: /etc/quorate/state/members
   QUORATE_CLUSTER: n1=n1:2380,n2=n2:2380,n3=n3:2380

@@ -223,7 +223,7 @@ fn arguments(config: &ChildrenConfig, member: &Member, redis: &str) -> Result<Ve
     let mut arguments: Vec<String> = ["serve", "--until-stdin-closes"].map(str::to_owned).to_vec();
     let mut flag = |name: &str, value: String| arguments.extend([name.to_owned(), value]);
     flag("--name", member.name.clone());
-    flag("--data", config.data.join(&member.name).display().to_string());
+    flag("--data-dir", config.data.join(&member.name).display().to_string());
     flag("--listen-client", client.to_owned());
     flag("--listen-redis", redis.to_owned());
     flag("--redis-followers", config.redis_followers.name().to_owned());

@@ -20,7 +20,7 @@ pub(crate) fn lock(data: &Path) -> Result<File, Failure> {
     let locked = file.map_err(TryLockError::Error).and_then(|file| file.try_lock().map(|()| file));
     locked.map_err(|error| match error {
         TryLockError::WouldBlock => Failure::new(format!(
-            "{} is in use by another `quorate up`: stop that one, or choose another directory with --data",
+            "{} is in use by another `quorate up`: stop that one, or choose another directory with --data-dir",
             data.display()
         )),
         TryLockError::Error(source) => Failure::File { path, source },

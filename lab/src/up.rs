@@ -58,7 +58,7 @@ pub struct Args {
     #[arg(long, value_enum, default_value_t)]
     redis_followers: Followers,
     /// Directory for the data of all nodes
-    #[arg(long, default_value = DATA_DIR)]
+    #[arg(long = "data-dir", value_name = "DIR", default_value = DATA_DIR)]
     data: PathBuf,
     /// Keep all data in memory
     #[arg(long, conflicts_with = "data")]
@@ -339,13 +339,13 @@ impl Args {
                     toml::from_str(&text).map_err(|error| failed("understand", &error))?;
                 match requested {
                     Some(nodes) if nodes != file.nodes => Err(Failure::new(format!(
-                        "{} contains a cluster of {} nodes, not {nodes}: remove --nodes, or choose another directory with --data",
+                        "{} contains a cluster of {} nodes, not {nodes}: remove --nodes, or choose another directory with --data-dir",
                         self.data.display(),
                         file.nodes
                     ))),
                     _ if !self.regions.is_empty() && self.regions != file.regions => {
                         Err(Failure::new(format!(
-                            "{} contains a cluster with other regions: remove --regions, or choose another directory with --data",
+                            "{} contains a cluster with other regions: remove --regions, or choose another directory with --data-dir",
                             self.data.display()
                         )))
                     }

@@ -19,7 +19,8 @@ const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
 /// The user of the container image. Volumes must be writable for it.
 const IMAGE_USER: &str = "65532";
 /// How the container starts, unless it gets other arguments.
-const SERVE: &str = "serve --data /var/lib/quorate --listen-client 0.0.0.0:2379 --listen-redis 0.0.0.0:6379";
+const SERVE: &str =
+    "serve --data-dir /var/lib/quorate --listen-client 0.0.0.0:2379 --listen-redis 0.0.0.0:6379";
 
 /// Builds the program with the profile `dist`, and packages it.
 ///

@@ -26,6 +26,7 @@ mod rng;
 mod shard_set;
 mod time;
 mod trace;
+pub mod units;
 
 pub use bug::Bug;
 pub use bytes::Bytes;

@@ -45,7 +45,7 @@ enum Command {
     Up(up::Args),
     Demo(demo::Args),
     Init(init::Args),
-    #[command(mut_args(variables::add))]
+    #[command(mut_args(variables::add), mut_args(quorate_serve::headings::place))]
     Serve(node::Args),
     Etcd(etcd::Args),
     Plan(plan::Args),

@@ -150,7 +150,7 @@ fn damage(cluster: &Cluster, shard: &Path, at: &str) {
 /// The objects of the keyspace that was `shop` at this moment are lost.
 fn restore_without_shop(base: &str, at: &str) {
     let restore = |options: &str| {
-        let node = format!("--cluster-token third --name rest --data {base}/rest");
+        let node = format!("--cluster-token third --name rest --data-dir {base}/rest");
         let line =
             format!("backup restore-cluster {base}/bucket --at {at} --key-file {base}/key {node} {options}");
         run(&line.split_whitespace().collect::<Vec<_>>())
@@ -170,7 +170,7 @@ fn restore_cluster(base: &str, at: &str) {
         let output = run(&line.split(' ').collect::<Vec<_>>());
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
-    let node = format!("--cluster-token second --name alone --data {base}/alone");
+    let node = format!("--cluster-token second --name alone --data-dir {base}/alone");
     for (key, expect) in [("wrong", "key is wrong"), ("key", "start it with")] {
         let text =
             said(format!("backup restore-cluster {base}/bucket --at {at} --key-file {base}/{key} {node}"));

@@ -27,8 +27,8 @@ fn check(is_small_preferred: bool) {
     let mut cluster =
         Cluster::prepare(&launcher().nodes(2).config(KEYSPACE).config("leader_region = 'used'"));
     let limit = |is_small| if is_small { "8mb" } else { "0" };
-    cluster[0].flag("--region", "used").flag("--redis-maxmemory", limit(is_small_preferred));
-    cluster[1].flag("--region", "other").flag("--redis-maxmemory", limit(!is_small_preferred));
+    cluster[0].flag("--region", "used").flag("--memory-limit", limit(is_small_preferred));
+    cluster[1].flag("--region", "other").flag("--memory-limit", limit(!is_small_preferred));
     cluster.start_all();
     let mut connection = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
     let value = "v".repeat(VALUE_LEN_BYTES);

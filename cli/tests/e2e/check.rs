@@ -52,8 +52,8 @@ fn exit_codes_tell_how_it_ended() {
     ends(&["-"], GOOD, 0, "linearizable");
     ends(&["-"], STALE, 1, "stale read");
     ends(&["-", "--level", "sequential"], STALE, 0, "holds");
-    ends(&["-", "--time", "0"], STALE, 2, "time limit");
-    ends(&["-", "--memory", "1K"], STALE, 2, "memory limit");
+    ends(&["-", "--timeout", "0"], STALE, 2, "time limit");
+    ends(&["-", "--memory-limit", "1K"], STALE, 2, "memory limit");
     ends(&["-"], "{:type :ok", 3, "standard input:1:");
     ends(&["-"], "no history at all", 3, "format");
     ends(&["-", "--model", "queue"], GOOD, 3, "standard input:1: a queue has no operation \"write\"");
@@ -78,7 +78,7 @@ fn a_history_without_a_success_is_unknown() {
     is_unknown(&[], ":f :txn, :value [[:w 1 1] [:r 2 nil]]");
     is_unknown(&["--level", "read-committed"], ":f :txn, :value [[:append 1 1]]");
     is_unknown(&["--model", "bank"], ":f :read, :value nil");
-    is_unknown(&["--model", "register", "--stream"], ":f :write, :value 1");
+    is_unknown(&["--model", "register", "--streaming"], ":f :write, :value 1");
 }
 
 #[test]
@@ -106,14 +106,14 @@ fn json_says_what_the_text_says() {
 #[test]
 fn streams_are_judged_while_they_are_read() {
     let ends = |arguments: &[&str], input: &str, code: i32, expected: &str| {
-        let (found, text) = code_and_text(&check(&[&["-", "--stream"], arguments].concat(), input));
+        let (found, text) = code_and_text(&check(&[&["-", "--streaming"], arguments].concat(), input));
         assert_eq!(found, code, "{arguments:?}: {text}");
         assert!(text.contains(expected), "{arguments:?}: {text}");
     };
     ends(&["--model", "register"], GOOD, 0, "linearizable");
     ends(&["--model", "register"], STALE, 1, "violated");
     ends(&["--model", "register", "--json"], STALE, 1, "\"verdict\":\"violated\"");
-    ends(&["--model", "queue"], GOOD, 3, "--stream supports");
+    ends(&["--model", "queue"], GOOD, 3, "--streaming supports");
     ends(&["--model", "register"], &GOOD.replace(":read, :value nil", ":read, :value [7 nil]"), 3, "pairs");
     ends(&[], GOOD, 3, "--model");
 }

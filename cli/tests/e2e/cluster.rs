@@ -23,7 +23,7 @@ pub fn launcher() -> Launcher {
 
 /// Three nodes for a test that expects no failover. A busy machine stalls a leader for longer than the default timeout.
 pub fn steady() -> Launcher {
-    launcher().flags(&["--election-ms", "1000"])
+    launcher().flags(&["--election-timeout", "1000"])
 }
 
 /// One node with TLS and users.

@@ -62,7 +62,7 @@ const KEYS: [&str; 8] = ["k2", "k12", "k3", "k13", "k0", "k10", "k1", "k11"];
 
 #[test]
 fn shards_continue_from_a_stale_copy_or_empty() {
-    let mut cluster = Cluster::start(&launcher().nodes(7).flags(&["--election-ms", "600"]));
+    let mut cluster = Cluster::start(&launcher().nodes(7).flags(&["--election-timeout", "600"]));
     create(&cluster, "linearizable", 1);
     wait_for_replicas(&cluster, "linearizable", &[]);
     let placed = shards(&cluster, "linearizable");

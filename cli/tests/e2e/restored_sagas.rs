@@ -25,7 +25,7 @@ fn restored_sagas_wait_for_an_operator() {
         &backup,
         "--cluster-token",
         "e2e",
-        "--data",
+        "--data-dir",
         &data,
         "--cluster",
         &members,

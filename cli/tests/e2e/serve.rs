@@ -15,7 +15,8 @@ fn serve_refuses_a_directory_of_another_cluster_or_node() {
     // A node is ready when it knows a leader, for which both must run.
     let arguments = |name: &str, token: &str, data: &str, endpoint: &str| {
         let data = dir.path().join(data);
-        let own = ["serve", "--listen-client", endpoint, "--data", data.to_str().unwrap(), "--name", name];
+        let own =
+            ["serve", "--listen-client", endpoint, "--data-dir", data.to_str().unwrap(), "--name", name];
         let shared = ["--cluster", &members, "--cluster-token", token];
         [&own[..], &shared].concat().into_iter().map(str::to_owned).collect::<Vec<_>>()
     };
@@ -53,7 +54,7 @@ fn flags_override_variables_and_variables_override_the_file() {
         ("QUORATE_CONFIG", "node.toml"),
         ("QUORATE_NAME", "variable"),
         ("QUORATE_LISTEN_CLIENT", &endpoint),
-        ("QUORATE_DATA", ""),
+        ("QUORATE_DATA_DIR", ""),
         ("QUORATE_NO_CONSOLE", "1"),
         ("QUORATE_LISTEN_CLEINT", "hidden-value"),
         ("QUORATE_USER", "root:hidden-value"),

@@ -153,7 +153,7 @@ fn restore(backup: &str) -> Cluster {
     for at in 0..3 {
         let data = cluster[at].data.display();
         let line = format!(
-            "snapshot restore {backup} --cluster-token e2e --name n{} --data {data} --cluster {members}",
+            "snapshot restore {backup} --cluster-token e2e --name n{} --data-dir {data} --cluster {members}",
             at + 1
         );
         let restored = run(&line.split(' ').collect::<Vec<_>>());

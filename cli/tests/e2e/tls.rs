@@ -21,12 +21,7 @@ impl Secured {
         let clients = Authority::new(dir.path(), "clients");
         let peers = Authority::new(dir.path(), "peers");
         let certificate = CertificateOptions::default();
-        let mutual = [
-            "--client-cert-auth",
-            "--peer-client-cert-auth",
-            "--peer-cert-allowed-cn",
-            certificate.common_name,
-        ];
+        let mutual = ["--client-cert-auth", "--peer-cert-allowed-cn", certificate.common_name];
         let mut cluster = Cluster::prepare(&steady().flags(&mutual));
         for node in cluster.iter_mut() {
             for (prefix, authority) in [("--", &clients), ("--peer-", &peers)] {
@@ -116,7 +111,7 @@ fn certificates_that_nodes_make_themselves_are_enough_for_secrecy() {
     let data = dir.path().join("data");
     let file = dir.path().join("node.toml");
     let text =
-        format!("data = {data:?}\nlisten-client = {endpoint:?}\nauto-tls = true\npeer-auto-tls = true\n");
+        format!("data-dir = {data:?}\nlisten-client = {endpoint:?}\nauto-tls = true\npeer-auto-tls = true\n");
     std::fs::write(&file, text).unwrap();
     let mut process = start(&["serve", "--config", file.to_str().unwrap()], &dir.path().join("log"));
     process.wait_for("ready: ");

@@ -65,7 +65,7 @@ fn up_resumes_its_data_and_guards_it() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data").to_str().unwrap().to_owned();
     let endpoint = first_address();
-    let arguments = format!("--port {} --data {data}", port(&endpoint));
+    let arguments = format!("--port {} --data-dir {data}", port(&endpoint));
     let keyspaces = dir.path().join("orders.toml");
     std::fs::write(&keyspaces, "[[keyspace]]\nname = \"orders\"\nlevel = \"linearizable\"\n").unwrap();
     let (process, greeting) = up(dir.path(), &format!("{arguments} --config {}", keyspaces.display()));
@@ -75,10 +75,13 @@ fn up_resumes_its_data_and_guards_it() {
     printed(&format!("kv put greeting hello --endpoints {endpoint} --keyspace orders"));
     check_status(&endpoint);
 
-    refused(&format!("up --port {} --data {data}", port(&first_address())), "in use by another `quorate up`");
+    refused(
+        &format!("up --port {} --data-dir {data}", port(&first_address())),
+        "in use by another `quorate up`",
+    );
     let beside = dir.path().join("beside");
     refused(
-        &format!("up --port {} --data {}", port(&endpoint), beside.display()),
+        &format!("up --port {} --data-dir {}", port(&endpoint), beside.display()),
         "is in use; choose another one with --port",
     );
     let redis = greeting.split_once("Redis clients ").unwrap().1.split(' ').next().unwrap();
@@ -107,7 +110,7 @@ fn check_backup(endpoint: &str, dir: &Path) {
     let names: Vec<&str> =
         saved.as_array().unwrap().iter().filter_map(|file| file["keyspace"].as_str()).collect();
     assert_eq!(names, ["default", "orders", "redis"]);
-    let node = format!("--data restored --cluster n1={peer} --cluster-token other");
+    let node = format!("--data-dir restored --cluster n1={peer} --cluster-token other");
     printed_in(dir, &format!("snapshot restore backup {node}"));
     let data = dir.join("restored");
     let node = node.replace("restored", data.to_str().unwrap());
@@ -165,7 +168,7 @@ fn a_killed_process_comes_back_and_nobody_misses_it() {
     let redis = first_address();
     let (mut process, _) = up(
         dir.path(),
-        &format!("--processes --port {} --redis-port {} --data {data}", port(&endpoint), port(&redis)),
+        &format!("--processes --port {} --redis-port {} --data-dir {data}", port(&endpoint), port(&redis)),
     );
     let pid = || std::fs::read_to_string(dir.path().join("quorate-data/n1/pid"));
     let first = pid().unwrap();

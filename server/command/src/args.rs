@@ -1,80 +1,67 @@
 //! Parsers for values on the command line, and options that can also be in a file.
 
 use crate::failure::Failure;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::str::FromStr;
 use std::time::Duration;
 use toml::{Table, Value};
 
-const NS_PER_S: u64 = 1_000_000_000;
-const UNITS: [(&str, u64); 8] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("ms", 1_000_000),
-    ("s", NS_PER_S),
-    ("m", 60 * NS_PER_S),
-    ("h", 3600 * NS_PER_S),
-    ("d", 86_400 * NS_PER_S),
-];
+pub use quorate_types::units::{duration, size};
 
-/// A duration such as `500ms`, `1.5s` or `1h30m`. This is Go's format, because etcd's flags use it, and also has days.
-pub fn duration(text: &str) -> Result<Duration, &'static str> {
-    go_duration(text).ok_or("use a number with a unit: 500ms, 10s, 2m or 1h")
-}
+/// A setting in bytes: a number, or a text for [`size`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct Size(pub u64);
 
-fn go_duration(text: &str) -> Option<Duration> {
-    let mut rest = text;
-    let mut ns: u64 = 0;
-    while !rest.is_empty() {
-        let number_len = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, after) = rest.split_at(number_len);
-        let unit_len = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_len);
-        let unit_ns = UNITS.iter().find(|(name, _)| *name == unit)?.1;
-        ns = ns.checked_add(scaled(number, unit_ns)?)?;
-        rest = after;
-    }
-    (!text.is_empty()).then(|| Duration::from_nanos(ns))
-}
+impl FromStr for Size {
+    type Err = &'static str;
 
-/// A decimal number times `unit_ns`, rounded down.
-fn scaled(number: &str, unit_ns: u64) -> Option<u64> {
-    let (whole, part) = number.split_once('.').unwrap_or((number, ""));
-    if whole.is_empty() && part.is_empty() {
-        return None;
-    }
-    let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
-    let mut ns = whole.checked_mul(unit_ns)?;
-    let mut digit_ns = unit_ns;
-    for digit in part.chars() {
-        digit_ns /= 10;
-        ns = ns.checked_add(u64::from(digit.to_digit(10)?) * digit_ns)?;
-    }
-    Some(ns)
-}
-
-/// A duration such as `500ms` or `2m`. A number without a unit is in seconds.
-pub fn seconds(text: &str) -> Result<Duration, &'static str> {
-    match text.parse() {
-        Ok(seconds) => Ok(Duration::from_secs(seconds)),
-        Err(_) => duration(text),
+    fn from_str(text: &str) -> Result<Size, Self::Err> {
+        size(text).map(Size)
     }
 }
 
-/// A memory size such as `512M` or `8G`.
-pub fn bytes(text: &str) -> Result<u64, &'static str> {
-    const INVALID: &str = "use a whole number with a unit: 64K, 512M or 8G";
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let number: u64 = number.parse().map_err(|_| INVALID)?;
-    let shift = match unit {
-        "K" | "KB" | "kb" | "KiB" => 10,
-        "M" | "MB" | "mb" | "MiB" => 20,
-        "G" | "GB" | "gb" | "GiB" => 30,
-        _ => return Err(INVALID),
-    };
-    number.checked_mul(1 << shift).ok_or("the size is too large")
+impl TryFrom<Value> for Size {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Size, Self::Error> {
+        unquoted(value).parse()
+    }
+}
+
+/// A time that etcd takes as a plain number, in units of `PLAIN_MS` milliseconds. It can also have a unit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct Period<const PLAIN_MS: u32>(pub Duration);
+
+impl<const PLAIN_MS: u32> FromStr for Period<PLAIN_MS> {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.parse::<u32>() {
+            Ok(number) => Ok(Period(Duration::from_millis(number.into()) * PLAIN_MS)),
+            Err(_) => duration(text).map(Period),
+        }
+    }
+}
+
+impl<const PLAIN_MS: u32> TryFrom<Value> for Period<PLAIN_MS> {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
+        unquoted(value).parse()
+    }
+}
+
+impl<const PLAIN_MS: u32> Serialize for Period<PLAIN_MS> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&format!("{}ns", self.0.as_nanos()))
+    }
+}
+
+fn unquoted(value: Value) -> String {
+    if let Value::String(text) = value { text } else { value.to_string() }
 }
 
 /// The URL of a member for its peers.
@@ -193,21 +180,10 @@ mod tests {
     }
 
     #[test]
-    fn seconds_need_none() {
-        assert_eq!(super::seconds("30"), Ok(Duration::from_secs(30)));
-        assert_eq!(super::seconds("30ms"), Ok(Duration::from_millis(30)));
-        assert!(super::seconds("soon").is_err());
-    }
-
-    #[test]
-    fn memory_needs_a_unit() {
-        let check = |text, expect: Option<u64>| assert_eq!(super::bytes(text).ok(), expect, "{text}");
-        check("512M", Some(512 << 20));
-        check("4GiB", Some(4 << 30));
-        check("1K", Some(1024));
-        check("4", None);
-        check("G", None);
-        check("99999999999999G", None);
+    fn plain_numbers_have_the_unit_of_etcd() {
+        assert_eq!("30".parse(), Ok(super::Period::<1000>(Duration::from_secs(30))));
+        assert_eq!("30ms".parse(), Ok(super::Period::<1000>(Duration::from_millis(30))));
+        assert!("soon".parse::<super::Period<1>>().is_err());
     }
 
     #[test]

@@ -329,7 +329,7 @@ async fn split(
             let mib = needed.div_ceil(1 << 20);
             let text = format!(
                 "shard {parent} was not split: each half would get half of its memory limit, and one has more data than \
-                 that. Raise the maxmemory or quota_bytes of keyspace {name:?} to at least {mib}mb, or give fewer keys the \
+                 that. Raise the quota_bytes of keyspace {name:?} to at least {mib}mb, or give fewer keys the \
                  same {{tag}}"
             );
             return Err(json_error(ErrorCode::Conflict, &text));

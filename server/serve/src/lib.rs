@@ -7,6 +7,7 @@
 
 pub mod etcd;
 mod file_checks;
+pub mod headings;
 mod limits;
 mod listening;
 pub mod maintenance;

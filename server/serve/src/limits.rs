@@ -2,7 +2,7 @@
 
 use crate::maintenance::time_or_never;
 use quorate_api::ServerOptions;
-use quorate_command::args::duration;
+use quorate_command::args::{Size, duration};
 use quorate_command::failure::Failure;
 use quorate_driver::StorageOptions;
 use serde::{Deserialize, Serialize};
@@ -15,40 +15,38 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 #[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct LimitArgs {
-    /// Maximum size of a write request [default: 1572864]
-    #[arg(long, value_name = "BYTES")]
-    max_request_bytes: Option<usize>,
+    /// Maximum size of a write request [default: 1.5mb]
+    #[arg(long, value_name = "SIZE")]
+    max_request_bytes: Option<Size>,
     /// Maximum number of comparisons, and of operations in each branch of a transaction [default: 128]
     #[arg(long, value_name = "NUMBER")]
     max_txn_ops: Option<usize>,
-    /// Reject writes that add data while less than this is free on the disk [default: 268435456; on a smaller
-    /// disk 5 %, but at least 134217728 or a third]
-    #[arg(long, value_name = "BYTES")]
-    disk_reserve_bytes: Option<u64>,
-    /// Maximum size of the log while it keeps entries for a member that catches up [default: 4294967296]
-    #[arg(long, value_name = "BYTES")]
-    log_retention_bytes: Option<u64>,
-    /// Size of write buffers and log segments, from 65536 to 268435456. Smaller ones need less memory and disk
-    /// space, and more CPU time [default: 16777216]
-    #[arg(long, value_name = "BYTES")]
-    segment_bytes: Option<u64>,
-    /// Time between two passes in which the node reads all its data to find damage; 0 turns them off [default: 24h]
-    #[arg(long, value_name = "TIME")]
-    scrub_interval: Option<String>,
+    /// Reject writes that add data while less than this is free on the disk [default: 256mb; on a smaller
+    /// disk 5 %, but at least 128mb or a third]
+    #[arg(long, value_name = "SIZE")]
+    disk_reserve_bytes: Option<Size>,
+    /// Maximum size of the log while it keeps entries for a member that catches up [default: 4gb]
+    #[arg(long, value_name = "SIZE")]
+    log_retention_bytes: Option<Size>,
+    /// Size of write buffers and log segments, from 64kb to 256mb. Smaller ones need less memory and disk
+    /// space, and more CPU time [default: 16mb]
+    #[arg(long, value_name = "SIZE")]
+    segment_bytes: Option<Size>,
     /// Interval between progress notifications for watchers without events, if they requested them [default: 10m]
     #[arg(long, value_name = "TIME")]
     watch_progress_notify_interval: Option<String>,
     /// Directory of the audit log [default: audit in the data directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) audit_dir: Option<std::path::PathBuf>,
-    /// Size of the audit log for each user and kind of event; 0 turns it off [default: 8388608]
-    #[arg(long, value_name = "BYTES")]
-    pub(crate) audit_bytes: Option<u64>,
+    /// Size of the audit log for each user and kind of event; 0 turns it off [default: 8mb]
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) audit_bytes: Option<Size>,
 }
 
 impl LimitArgs {
     pub(crate) fn apply(&self, options: &mut ServerOptions) {
-        options.max_request_len_bytes = self.max_request_bytes.unwrap_or(options.max_request_len_bytes);
+        options.max_request_len_bytes =
+            self.max_request_bytes.map_or(options.max_request_len_bytes, |size| size.0 as usize);
         options.txn_operations_max = self.max_txn_ops.unwrap_or(options.txn_operations_max);
     }
 
@@ -58,23 +56,19 @@ impl LimitArgs {
     /// A [`Failure`] that names the flag.
     pub(crate) fn storage(&self) -> Result<StorageOptions, Failure> {
         let default = StorageOptions::default();
-        let segment_bytes = self.segment_bytes.unwrap_or(default.segment_bytes);
+        let segment_bytes = self.segment_bytes.map_or(default.segment_bytes, |size| size.0);
         if !SEGMENT_BYTES.contains(&segment_bytes) {
             let (min, max) = SEGMENT_BYTES.into_inner();
             return Err(Failure::Usage(format!(
                 "--segment-bytes: {segment_bytes} must be from {min} to {max}"
             )));
         }
-        let log_retention_bytes = self.log_retention_bytes.unwrap_or(default.log_retention_bytes);
-        let scrub_interval = self
-            .scrub_interval
-            .as_deref()
-            .map_or(Ok(default.scrub_interval), |text| time_or_never("--scrub-interval", text))?;
+        let log_retention_bytes = self.log_retention_bytes.map_or(default.log_retention_bytes, |size| size.0);
         Ok(StorageOptions {
-            reserve_bytes: self.disk_reserve_bytes,
-            scrub_interval,
+            reserve_bytes: self.disk_reserve_bytes.map(|size| size.0),
             segment_bytes,
             log_retention_bytes,
+            ..default
         })
     }
 

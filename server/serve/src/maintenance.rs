@@ -1,7 +1,7 @@
 //! Automatic maintenance by the leader, as flags and in a file. Names and meanings are etcd's, but
 //! history is compacted by default.
 
-use quorate_command::args::duration;
+use quorate_command::args::{Size, duration};
 use quorate_command::failure::Failure;
 use quorate_driver::{AutoCompaction, MaintenanceOptions, Quota};
 use serde::{Deserialize, Serialize};
@@ -10,10 +10,9 @@ use std::time::Duration;
 #[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
 #[serde(rename_all = "kebab-case")]
 pub struct MaintenanceArgs {
-    /// Reject writes that would make the keys, history and leases of a keyspace larger than this; 0 means no limit
-    /// [default: 0]
-    #[arg(long, value_name = "BYTES", allow_negative_numbers = true)]
-    pub quota_backend_bytes: Option<i64>,
+    /// The `quota_bytes` of keyspaces with etcd keys that declare none; 0 means no limit [default: 0]
+    #[arg(long, value_name = "SIZE")]
+    pub quota_backend_bytes: Option<Size>,
     /// Compact history by age (`periodic`) or by number of revisions (`revision`) [default: periodic]
     #[arg(long, value_name = "MODE")]
     pub auto_compaction_mode: Option<String>,
@@ -28,12 +27,12 @@ pub struct MaintenanceArgs {
 }
 
 impl MaintenanceArgs {
-    /// The node's options. As in etcd, a negative quota means no limit.
+    /// The node's options.
     ///
     /// # Errors
     /// A [`Failure`] that names the flag.
     pub fn options(&self) -> Result<MaintenanceOptions, Failure> {
-        let len_bytes = u64::try_from(self.quota_backend_bytes.unwrap_or(0)).unwrap_or(0);
+        let len_bytes = self.quota_backend_bytes.map_or(0, |size| size.0);
         let mode = self.auto_compaction_mode.as_deref().unwrap_or("periodic");
         let default = if mode == "revision" { "10000" } else { "1h" };
         let retention = self.auto_compaction_retention.as_deref().unwrap_or(default);
@@ -46,7 +45,7 @@ impl MaintenanceArgs {
 }
 
 /// `None` for 0.
-pub(crate) fn time_or_never(flag: &str, text: &str) -> Result<Option<Duration>, Failure> {
+fn time_or_never(flag: &str, text: &str) -> Result<Option<Duration>, Failure> {
     let bad = |_| Failure::new(format!("{flag}: {text:?} is not a time, such as 10m, or 0"));
     let after = if text == "0" { Duration::ZERO } else { duration(text).map_err(bad)? };
     Ok(Some(after).filter(|after| !after.is_zero()))
@@ -116,7 +115,8 @@ mod tests {
     }
     #[test]
     fn a_negative_quota_is_none() {
-        let args = MaintenanceArgs { quota_backend_bytes: Some(-1), ..MaintenanceArgs::default() };
+        let args =
+            MaintenanceArgs { quota_backend_bytes: Some(super::Size(0)), ..MaintenanceArgs::default() };
         assert_eq!(args.options().expect("a quota alone").quota.len_bytes, 0);
     }
 }

@@ -12,7 +12,7 @@ use crate::serving::{self, Served, StopSignals, with_redis};
 use crate::traces::{TraceArgs, Traces};
 use crate::{restart, variables};
 use quorate_api::{InitialRoot, ServerOptions, start_sagas};
-use quorate_command::args::{or, parse_file};
+use quorate_command::args::{Period, or, parse_file};
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_driver::{
@@ -37,7 +37,7 @@ const NO_PEER_URLS: &str = "use HOST:PORT without a scheme. Members need TCP, an
 /// Run one node of a cluster.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate serve --name n1 --data /var/lib/quorate \\
+  quorate serve --name n1 --data-dir /var/lib/quorate \\
       --listen-client 10.0.0.1:2379 --listen-peer 10.0.0.1:2380 \\
       --cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380 \\
       --cluster-token prod --peer-secret-file peer-secret
@@ -48,7 +48,7 @@ const NO_PEER_URLS: &str = "use HOST:PORT without a scheme. Members need TCP, an
 
 Each flag is also a variable, and a setting in the file. Flags override variables, and variables override the file:
   name = \"n1\"
-  data = \"/var/lib/quorate\"
+  data-dir = \"/var/lib/quorate\"
   listen-client = \"10.0.0.1:2379\"
   listen-peer = \"10.0.0.1:2380\"
   cluster-token = \"prod\"
@@ -64,7 +64,7 @@ Each flag is also a variable, and a setting in the file. Flags override variable
 Start all initial members with the same cluster, token and keyspaces. Later, change the members with `quorate member`: add a new member there before it joins. The keyspaces in the file count only for a new cluster: change them with `quorate keyspace`.")]
 pub struct Args {
     /// A TOML file with any of these settings, and the `[[keyspace]]` declarations of a new cluster
-    #[arg(long)]
+    #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
     options: Options,
@@ -93,8 +93,8 @@ struct Options {
     #[arg(long)]
     name: Option<String>,
     /// Data directory [default: quorate-data/NAME]
-    #[arg(long)]
-    data: Option<PathBuf>,
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     #[command(flatten)]
     #[serde(flatten)]
     listen: ListenArgs,
@@ -132,18 +132,15 @@ struct Options {
     /// It must not be on the disk of that directory [default: none]
     #[arg(long, value_name = "FILE")]
     members_file: Option<PathBuf>,
-    /// Log requests that take at least this long, with the likely cause [default: 300]
-    #[arg(long, value_name = "MS")]
-    slow_call_ms: Option<u64>,
+    /// Log requests that take at least this long, with the likely cause [default: 300ms]
+    #[arg(long, value_name = "TIME")]
+    slow_request: Option<Period<1>>,
     #[command(flatten)]
     #[serde(flatten)]
     limits: LimitArgs,
-    /// Interval between heartbeats of a leader [default: 50]
-    #[arg(long, value_name = "MS")]
-    heartbeat_ms: Option<u64>,
-    /// A follower starts an election after one to two times this long without a heartbeat [default: 150]
-    #[arg(long, value_name = "MS")]
-    election_ms: Option<u64>,
+    /// A follower starts an election after one to two times this long without a heartbeat [default: 150ms]
+    #[arg(long, value_name = "TIME")]
+    election_timeout: Option<Period<1>>,
     /// Serve linearizable reads from the leader without contacting other members, assuming that clocks drift by less
     /// than this number of millionths [default: off]
     #[arg(long, value_name = "PPM")]
@@ -411,12 +408,12 @@ impl Options {
         options.auth.options()?;
         options.limits.storage()?;
         options.maintenance.options()?;
-        options.redis.memory().map(drop)
+        Ok(())
     }
 
     fn data_dir(&self) -> PathBuf {
         let name = self.name.as_deref().unwrap_or(DEFAULT_NAME);
-        self.data.clone().unwrap_or_else(|| Path::new("quorate-data").join(name))
+        self.data_dir.clone().unwrap_or_else(|| Path::new("quorate-data").join(name))
     }
 
     fn endpoint(&self) -> Option<String> {
@@ -482,23 +479,22 @@ impl Options {
             guards_address: true,
             declarations,
             storage: self.limits.storage()?,
-            timing: timing(self.heartbeat_ms, self.election_ms, self.lease_read_drift_ppm),
+            timing: timing(self.election_timeout, self.lease_read_drift_ppm),
             phi_threshold: self.phi_threshold.map(phi_threshold).transpose()?,
             watch_progress_interval: self.limits.watch_progress_interval()?,
             maintenance: self.maintenance.options()?,
             allows_data_loss,
             audit_dir: self.limits.audit_dir.clone(),
-            audit_len_bytes: self.limits.audit_bytes,
-            script_instructions_max: self.redis.script_instructions_max(),
+            audit_len_bytes: self.limits.audit_bytes.map(|size| size.0),
             ..NodeConfig::default()
         };
         let mut serving = ServerOptions { auth: self.auth.options()?, ..ServerOptions::default() };
-        serving.slow_call = self.slow_call_ms.map_or(serving.slow_call, Duration::from_millis);
+        serving.slow_call = self.slow_request.map_or(serving.slow_call, |Period(time)| time);
         serving.cors = self.cors.as_deref().map(list);
         serving.console = self.no_console != Some(true);
         serving.host_whitelist = self.host_whitelist.as_deref().map(list);
         self.limits.apply(&mut serving);
-        serving.set_memory(self.redis.memory()?);
+        serving.set_memory(self.redis.memory());
         let initial_root = self.auth.initial_root(&serving.auth)?;
         let serving = ServerOptions { barrier: initial_root.as_ref().map(InitialRoot::barrier), ..serving };
         Ok(Settings { endpoints, redis: self.redis, client_tls, serving, initial_root, node })
@@ -536,14 +532,13 @@ fn phi_threshold(phi: f64) -> Result<PhiThreshold, Failure> {
 }
 
 /// The given values, and defaults for the others.
-fn timing(heartbeat_ms: Option<u64>, election_ms: Option<u64>, lease_read_drift_ppm: Option<u32>) -> Timing {
+fn timing(election_timeout: Option<Period<1>>, lease_read_drift_ppm: Option<u32>) -> Timing {
     let mut timing = Timing { lease_read_drift_ppm, ..Timing::default() };
-    if let Some(ms) = heartbeat_ms {
-        timing.heartbeat = Duration::from_millis(ms);
-    }
-    if let Some(ms) = election_ms {
-        timing.election_min = Duration::from_millis(ms);
-        timing.election_max = Duration::from_millis(ms.saturating_mul(2));
+    if let Some(Period(timeout)) = election_timeout {
+        // One lost heartbeat must not cause an election.
+        timing.heartbeat = timing.heartbeat.min(timeout / 3);
+        timing.election_min = timeout;
+        timing.election_max = timeout * 2;
     }
     timing
 }
@@ -652,7 +647,7 @@ mod tests {
 
     #[test]
     fn a_value_of_the_wrong_type_is_named() {
-        for key in ["unix-socket-mode", "redis-maxmemory", "cert-file", "name"] {
+        for key in ["unix-socket-mode", "memory-limit", "cert-file", "name"] {
             let error = parse_file::<Options>(&format!("weight = 1\n{key} = 660")).expect_err("no string");
             assert!(error.to_string().starts_with(&format!("{key}: invalid type")), "{error}");
         }

@@ -1,7 +1,7 @@
 //! The port for Redis clients and its settings.
 
 use crate::listening::reachable;
-use quorate_command::args::bytes;
+use quorate_command::args::Size;
 use quorate_command::failure::Failure;
 use quorate_driver::{help_before_sleep, help_if_overdue};
 use quorate_redis_server::{Config, Memory};
@@ -52,30 +52,14 @@ pub struct RedisArgs {
     /// Memory budget of the node. Above it, caches shrink and other Redis writes fail; 0 means no limit [default: 75 %
     /// of the available memory]
     #[arg(long, value_name = "SIZE")]
-    redis_maxmemory: Option<String>,
-    /// How many Lua instructions a script may execute; 0 means no limit [default: 1000000000, about ten seconds]
-    #[arg(long, value_name = "NUMBER")]
-    redis_script_instructions: Option<u64>,
+    memory_limit: Option<Size>,
 }
 
 impl RedisArgs {
     /// The memory limit.
-    ///
-    /// # Errors
-    /// A [`Failure`] that names the flag.
-    pub fn memory(&self) -> Result<Memory, Failure> {
-        match self.redis_maxmemory.as_deref() {
-            None => Ok(Memory::default()),
-            Some("0") => Ok(Memory::new(0)),
-            Some(text) => bytes(text)
-                .map(Memory::new)
-                .map_err(|error| Failure::Usage(format!("--redis-maxmemory: {error}"))),
-        }
-    }
-
-    /// How many instructions a script may execute, if it is set.
-    pub fn script_instructions_max(&self) -> Option<u64> {
-        self.redis_script_instructions.map(|max| if max == 0 { u64::MAX } else { max })
+    #[must_use]
+    pub fn memory(&self) -> Memory {
+        self.memory_limit.map_or_else(Memory::default, |Size(limit)| Memory::new(limit))
     }
 
     /// Opens the port, if the node serves Redis clients. `peer_address` is the node's address for its peers.

@@ -1,6 +1,7 @@
 //! Authentication options, as flags and in a file. Names and meanings are etcd's, where etcd has them.
 
 use quorate_api::{AuthOptions, InitialRoot};
+use quorate_command::args::Period;
 use quorate_command::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -12,16 +13,16 @@ use std::time::Duration;
 #[command(next_help_heading = "Users")]
 pub(crate) struct ServerAuthArgs {
     /// Turn on access control before serving any client. If there is no user root, create it with the password in this
-    /// file [default: access control is off until `etcdctl auth enable`]
+    /// file [default: access control is off until `quorate user enable`]
     #[arg(long, value_name = "FILE")]
     initial_root_password_file: Option<PathBuf>,
     /// Type of tokens for logged-in users: `simple`, or `jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m`
     /// [default: simple]
     #[arg(long, value_name = "KIND")]
     auth_token: Option<String>,
-    /// A simple token expires after this time without use [default: 300]
-    #[arg(long, value_name = "SECONDS")]
-    auth_token_ttl: Option<u64>,
+    /// A simple token expires after this time without use [default: 5m]
+    #[arg(long, value_name = "TIME")]
+    auth_token_ttl: Option<Period<1000>>,
     /// Cost of hashing a password, from 4 to 31; each step doubles it [default: 10]
     #[arg(long, value_name = "COST")]
     bcrypt_cost: Option<u32>,
@@ -34,7 +35,7 @@ impl ServerAuthArgs {
     /// A [`Failure`] that names the flag.
     pub(crate) fn options(&self) -> Result<AuthOptions, Failure> {
         let usual = AuthOptions::default();
-        let ttl = self.auth_token_ttl.map_or(usual.token_ttl, Duration::from_secs);
+        let ttl = self.auth_token_ttl.map_or(usual.token_ttl, |Period(time)| time);
         let cost = self.bcrypt_cost.unwrap_or(usual.bcrypt_cost);
         AuthOptions::new(self.auth_token.as_deref().unwrap_or("simple"), ttl, cost)
             .map_err(|wrong| Failure::new(format!("--auth-token, --bcrypt-cost: {wrong}")))

@@ -54,9 +54,6 @@ pub(crate) struct ServerTlsArgs {
     /// Accept only peers with certificates that one of these authorities has issued
     #[arg(long, value_name = "FILE")]
     peer_trusted_ca_file: Option<PathBuf>,
-    /// Require peer certificates; needs --peer-trusted-ca-file, which already implies it
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    peer_client_cert_auth: Option<bool>,
     /// Revocation list for peer certificates
     #[arg(long, value_name = "FILE")]
     peer_crl_file: Option<PathBuf>,
@@ -140,7 +137,7 @@ impl ServerTlsArgs {
             cert: self.peer_cert_file.as_deref(),
             key: self.peer_key_file.as_deref(),
             trusted_ca: self.peer_trusted_ca_file.as_deref(),
-            client_cert_auth: self.peer_client_cert_auth.unwrap_or_default(),
+            client_cert_auth: self.peer_trusted_ca_file.is_some(),
             crl: self.peer_crl_file.as_deref(),
             allowed,
             fixtures: self.peer_auto_tls.unwrap_or_default().then(|| data.join(PEER_FIXTURES)),

@@ -19,18 +19,9 @@ const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(2);
 #[serde(rename_all = "kebab-case")]
 #[command(next_help_heading = "Logs and traces")]
 pub struct TraceArgs {
-    /// Send traces to this OpenTelemetry collector, with OTLP over gRPC [default: no traces]
+    /// Send traces to this OpenTelemetry collector, with OTLP over gRPC. TLS uses the standard variables, such as OTEL_EXPORTER_OTLP_CERTIFICATE [default: no traces]
     #[arg(long, value_name = "URL", env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
     otlp_endpoint: Option<String>,
-    /// CA bundle to verify the collector with, if it uses TLS [default: the system's]
-    #[arg(long, value_name = "FILE", env = "OTEL_EXPORTER_OTLP_CERTIFICATE")]
-    otlp_cacert: Option<PathBuf>,
-    /// Client certificate for the collector
-    #[arg(long, value_name = "FILE", env = "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE", requires = "otlp_key")]
-    otlp_cert: Option<PathBuf>,
-    /// Private key of the client certificate
-    #[arg(long, value_name = "FILE", env = "OTEL_EXPORTER_OTLP_CLIENT_KEY", requires = "otlp_cert")]
-    otlp_key: Option<PathBuf>,
     /// Service name in the traces [default: quorate]
     #[arg(long, value_name = "NAME", env = "OTEL_SERVICE_NAME")]
     otlp_service_name: Option<String>,
@@ -49,9 +40,21 @@ impl TraceArgs {
             return Ok(Traces(None));
         };
         let service_name = self.otlp_service_name.clone().unwrap_or_else(|| "quorate".to_owned());
-        let identity =
-            self.otlp_cert.clone().zip(self.otlp_key.clone()).map(|(cert, key)| Identity { cert, key });
-        let tls = TlsOptions { identity, trusted_ca: self.otlp_cacert.clone(), ..TlsOptions::default() };
+        let file = |name| {
+            std::env::var_os(format!("OTEL_EXPORTER_OTLP_{name}"))
+                .filter(|path| !path.is_empty())
+                .map(PathBuf::from)
+        };
+        let identity = match (file("CLIENT_CERTIFICATE"), file("CLIENT_KEY")) {
+            (Some(cert), Some(key)) => Some(Identity { cert, key }),
+            (None, None) => None,
+            _ => {
+                return Err(Failure::new(
+                    "set both OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY",
+                ));
+            }
+        };
+        let tls = TlsOptions { identity, trusted_ca: file("CERTIFICATE"), ..TlsOptions::default() };
         let (sender, spans) = SpanSender::channel();
         let exporting = export(&ExportOptions { endpoint, tls, service_name }, &sender, spans)
             .map_err(|error| Failure::new(format!("--otlp-endpoint: {error}")))?;

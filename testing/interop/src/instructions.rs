@@ -86,7 +86,7 @@ fn start(binary: &Path, dir: &Path, port: u16) -> Process {
     let mut command = Command::new("valgrind");
     command.args(["--tool=callgrind", "--instr-atstart=no"]);
     command.arg(format!("--callgrind-out-file={}", dir.join("profile").display()));
-    command.arg(binary).args(["serve", "--data"]).arg(dir.join("data"));
+    command.arg(binary).args(["serve", "--data-dir"]).arg(dir.join("data"));
     command.args(["--listen-client", &free_address(), "--listen-peer", &free_address()]);
     command.args(["--listen-redis", &format!("127.0.0.1:{port}")]);
     let mut node = Process::start(&mut command, &dir.join("node.log"));

@@ -24,7 +24,7 @@ const SHARDS: &str = "shards = 16\nreplicas = 3\n";
 /// The weight of all nodes but the first, which has 1. Then its share is much less than one replica.
 const HEAVY: &str = "100";
 /// All nodes share the cores of one machine, which may be busy.
-const TIMING: [&str; 4] = ["--election-ms", "1500", "--heartbeat-ms", "150"];
+const TIMING: [&str; 2] = ["--election-timeout", "1500"];
 /// How long a node that a test has killed by its process ID stays down.
 const DOWNTIME: Duration = Duration::from_secs(3);
 const READY_TIMEOUT: Duration = Duration::from_secs(180);

@@ -196,7 +196,7 @@ impl Node {
     }
 
     fn add_quorate_flags(&self, command: &mut Command) {
-        command.args(["serve", "--name", &self.name, "--data"]).arg(&self.data);
+        command.args(["serve", "--name", &self.name, "--data-dir"]).arg(&self.data);
         command.args(["--listen-client", &self.addresses.client, "--listen-redis", &self.addresses.redis]);
         command.args(["--listen-peer", &self.listen_peer, "--cluster", &self.members]);
         if !self.join.is_empty() {

@@ -119,7 +119,7 @@ fn print_usage(status: &NodeStatus) {
     for keyspace in &status.keyspaces {
         let history = keyspace.history.as_ref().map(|history| history.len_bytes);
         let data = history.is_none().then_some(keyspace.live_len_bytes);
-        let quota = keyspace.declaration.quota_bytes.or(keyspace.declaration.maxmemory).map(|size| size.0);
+        let quota = keyspace.declaration.quota_bytes.map(|size| size.0);
         rows.push(row(
             format!("keyspace {}", keyspace.name),
             [data, Some(keyspace.tables_len_bytes), history, quota],

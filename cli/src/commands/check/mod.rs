@@ -42,8 +42,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
   quorate check store/*/history.edn
   quorate check history.jsonl --model queue --level linearizable --html why.html
   quorate check register.edn --initial 0
-  quorate check big.edn --time 10m --memory 16G --json
-  quorate check huge.jsonl --stream --model set
+  quorate check big.edn --timeout 10m --memory-limit 16G --json
+  quorate check huge.jsonl --streaming --model set
   my-test | quorate check -
 
 Exit codes:
@@ -67,17 +67,17 @@ pub(crate) struct Args {
     /// File format: jepsen-edn, jsonl, … [default: detected]
     #[arg(long)]
     format: Option<Format>,
-    /// Time limit for each file: `30` seconds, `500ms`, `2m`
-    #[arg(long, value_name = "S", default_value = "60s", value_parser = args::seconds)]
+    /// Time limit for each file: `500ms`, `2m`
+    #[arg(long = "timeout", value_name = "TIME", default_value = "60s", value_parser = args::duration)]
     time: Duration,
-    /// Memory limit for the whole process: `512M`, `8G`
-    #[arg(long, value_name = "M", default_value = "4G", value_parser = args::bytes)]
+    /// Memory limit for the whole process: `512mb`, `8gb`
+    #[arg(long = "memory-limit", value_name = "SIZE", default_value = "4gb", value_parser = args::size)]
     memory: u64,
     /// Number of threads [default: one for each core]
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
     /// Check events while reading them, with constant memory; only for --model register, counter or set
-    #[arg(long, requires = "model", conflicts_with = "html")]
+    #[arg(long = "streaming", requires = "model", conflicts_with = "html")]
     stream: bool,
     /// Print JSON, one object for each file
     #[arg(long)]
@@ -251,7 +251,7 @@ impl ExitReason {
 enum CheckError {
     #[error("{0}")]
     Input(String),
-    #[error("{0}: a limit was reached before the end of the file: raise --time or --memory")]
+    #[error("{0}: a limit was reached before the end of the file: raise --timeout or --memory-limit")]
     Limit(String),
 }
 

@@ -1,4 +1,4 @@
-//! `quorate check --stream`: histories that do not fit into memory.
+//! `quorate check --streaming`: histories that do not fit into memory.
 
 use super::CheckError;
 use quorate_admin::check_limits::Meter;
@@ -19,8 +19,8 @@ pub(super) struct Streamed {
     report: Report,
 }
 
-/// What `--stream` supports, for error messages.
-const KNOWN: &str = "--stream supports --model register (also with a session guarantee, such as --level monotonic-reads), counter and set";
+/// What `--streaming` supports, for error messages.
+const KNOWN: &str = "--streaming supports --model register (also with a session guarantee, such as --level monotonic-reads), counter and set";
 
 /// Checks events while reading them.
 pub(super) fn judge(
@@ -41,7 +41,7 @@ pub(super) fn judge(
             StreamError::Stopped(stop) => CheckError::Limit(format!("{name}: {stop}")),
             StreamError::Unsupported => CheckError::Input(KNOWN.to_owned()),
             StreamError::KeysInValues => CheckError::Input(format!(
-                "{name}: {error}: check the file without --stream, or put the keys into the field :key"
+                "{name}: {error}: check the file without --streaming, or put the keys into the field :key"
             )),
         })?;
     // An undecided check may not have read all events, so it keeps its own reason.

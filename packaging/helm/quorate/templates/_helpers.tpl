@@ -199,9 +199,9 @@ spec:
   {{- end -}}
 {{- end -}}
 {{- $memory := ((.Values.resources).limits).memory | default ((.Values.resources).requests).memory -}}
-{{- if and $memory (not (hasKey .Values.settings "redis-maxmemory")) -}}
+{{- if and $memory (not (hasKey .Values.settings "memory-limit")) -}}
   {{- $unit := get (dict "M" 1e6 "G" 1e9 "Mi" 1048576 "Gi" 1073741824) (regexFind "[A-Za-z]+" $memory) -}}
-  {{- $_ := set $own "redis-maxmemory" (printf "%dM" (div (mulf (regexFind "[0-9.]+" $memory) $unit 0.75 | int64) 1048576)) -}}
+  {{- $_ := set $own "memory-limit" (printf "%dM" (div (mulf (regexFind "[0-9.]+" $memory) $unit 0.75 | int64) 1048576)) -}}
 {{- end -}}
 {{- range $key, $value := merge $own .Values.settings }}
 {{ $key }} = {{ toJson $value }}

@@ -7,7 +7,7 @@ need not be reachable from all zones.
 {{- $backup := print "/backups/" $cluster.backup }}
 {{- $volumes := dict "backups" (.Values.restore.claim | default (include "quorate.backupClaim" .)) }}
 {{- if eq $cluster.state "restoring" }}
-{{- $restore := list "snapshot" "restore" $backup "--data=/volume/data" (printf "--name=%s-0" $name) }}
+{{- $restore := list "snapshot" "restore" $backup "--data-dir=/volume/data" (printf "--name=%s-0" $name) }}
 {{- $restore = append $restore (printf "--cluster=%s-0=%s-0.%s:2380" $name $name (include "quorate.peers" .)) }}
 {{- $restore = append $restore (print "--cluster-token=" (include "quorate.id" .)) }}
 {{- $restore = append $restore (print "--bump-revision=" (int64 .Values.restore.bumpRevision)) }}

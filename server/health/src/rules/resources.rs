@@ -86,7 +86,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     let max = memory.max_bytes.filter(|_| !limited.is_empty());
     let raise = |finding: Finding| {
         let command = format!("redis-cli config set maxmemory {}", resident.saturating_add(resident / 2));
-        let advice = format!("on {name}, if it has the memory; also set --redis-maxmemory. Or delete keys");
+        let advice = format!("on {name}, if it has the memory; also set --memory-limit. Or delete keys");
         finding.affecting(limited.iter().copied()).fix(command, advice)
     };
     let usage = |limit| format!("it uses {} of {}", bytes(resident), bytes(limit));
@@ -100,7 +100,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
         let problem = format!("{name} is near the memory of its machine or container: {}.", usage(limit));
         let finding = Finding::new(Kind::MemoryAlmostFull, Severity::Warning, problem)
             .impact("At the limit, the operating system will kill the process.")
-            .fix("free -h", format!("on {name}: add memory, or lower --redis-maxmemory and delete keys"));
+            .fix("free -h", format!("on {name}: add memory, or lower --memory-limit and delete keys"));
         return Some(finding);
     }
     let max = max.filter(|max| reaches(resident.saturating_sub(evictable), ALMOST_PERCENT, *max))?;
@@ -124,10 +124,9 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
         matches!(refusals.cause, RefusalCause::Memory | RefusalCause::Quota)
             && !refusals.error.starts_with("QUOTA")
     });
-    let setting = if keyspace.declaration.maxmemory.is_some() { "maxmemory" } else { "quota-bytes" };
     let whose = if keyspace.shards.len() > 1 { "its share, by hash slots, of the" } else { "its" };
     let near = from(ALMOST_PERCENT);
-    let limit = format!("{whose} {setting} of {}", bytes(max));
+    let limit = format!("{whose} quota-bytes of {}", bytes(max));
     let full = if refuses { near.clone() } else { from(100) };
     let finding = if !full.is_empty() {
         let problem = format!("{} has reached {limit}.", keyspace.part(&full));
@@ -148,7 +147,8 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
     };
     let finding = finding.fix(command, format!("as a user of {}: shows which keys to delete", keyspace.name));
     Some(
-        finding.fix(format!("quorate keyspace alter {} --{setting} SIZE", keyspace.name), "raises the limit"),
+        finding
+            .fix(format!("quorate keyspace alter {} --quota-bytes SIZE", keyspace.name), "raises the limit"),
     )
 }
 

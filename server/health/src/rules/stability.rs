@@ -85,7 +85,7 @@ fn elections(keyspaces: &[Keyspace<'_>]) -> Option<Finding> {
         .impact("Requests wait during each election, and some writes end with an unknown outcome.")
         .fix(
             "vmstat 1",
-            "on the nodes: look for pauses, swapping or a busy processor; or raise --election-ms",
+            "on the nodes: look for pauses, swapping or a busy processor; or raise --election-timeout",
         );
     Some(finding)
 }

@@ -253,7 +253,7 @@ fn initial_member_missing(world: &mut World) {
 
 fn limit_players(world: &mut World, max_bytes: u64) {
     let declarations = world.statuses.iter_mut().map(|status| &mut status.keyspaces[1].declaration);
-    declarations.for_each(|declaration| declaration.maxmemory = Some(MemorySize(max_bytes)));
+    declarations.for_each(|declaration| declaration.quota_bytes = Some(MemorySize(max_bytes)));
 }
 
 fn full_cache(world: &mut World) {

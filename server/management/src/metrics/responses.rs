@@ -63,7 +63,7 @@ pub(super) fn add(text: &mut MetricsText, handle: &Handle, status: &NodeStatus) 
 fn quota_used(keyspace: &KeyspaceStatus) -> Option<f64> {
     let (history_bytes, max_bytes) = match &keyspace.history {
         Some(history) => (history.len_bytes, history.quota_bytes?),
-        None => (0, keyspace.declaration.quota_bytes.or(keyspace.declaration.maxmemory)?.0),
+        None => (0, keyspace.declaration.quota_bytes?.0),
     };
     Some((keyspace.live_len_bytes + history_bytes) as f64 / max_bytes.max(1) as f64)
 }

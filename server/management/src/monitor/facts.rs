@@ -134,8 +134,7 @@ fn settings(server: &Server) -> BTreeMap<String, String> {
     let timing = handle.timing();
     let off = || "off".to_owned();
     let all = [
-        ("heartbeat-ms", ms(timing.heartbeat).to_string()),
-        ("election-ms", ms(timing.election_min).to_string()),
+        ("election-timeout", format!("{}ms", ms(timing.election_min))),
         ("lease-read-drift-ppm", timing.lease_read_drift_ppm.map_or_else(off, |ppm| ppm.to_string())),
         ("repair-after", handle.repair_after().map_or_else(off, |after| format!("{after:?}"))),
         ("auto-compaction-retention", format!("{:?}", handle.auto_compaction()).to_lowercase()),

@@ -8,9 +8,9 @@ use crate::info::{Info, Synced};
 use crate::port::{Port, RuntimeSettings};
 use crate::state::ConnectionState;
 use bytes::Bytes;
-use quorate_redis_data::parse_memory_size;
 use quorate_redis_data::pubsub::Notifications;
 use quorate_resp::{GlobMatcher, Reply, parse_integer};
+use quorate_types::units::size;
 use std::sync::atomic::Ordering;
 
 /// Applies a number.
@@ -189,7 +189,7 @@ fn number(port: &Port, setting: &Setting, value: &Bytes) -> Result<(Apply, u64),
             Some(number @ -1..) => Ok((apply, number.cast_unsigned())),
             _ => Err(refused(setting, "argument must be an integer of at least -1")),
         },
-        Change::Size(apply) => match parse_memory_size(value) {
+        Change::Size(apply) => match size(&String::from_utf8_lossy(value)).ok() {
             Some(number) => Ok((apply, number)),
             None => Err(refused(setting, "argument must be a memory value")),
         },

@@ -40,7 +40,7 @@ const GROUPS: &[(Effect, &str)] = &[
          experimental-distributed-tracing-address distributed-tracing-service-name \
          experimental-distributed-tracing-service-name distributed-tracing-sampling-rate \
          experimental-distributed-tracing-sampling-rate warning-unary-request-duration \
-         experimental-warning-unary-request-duration config-file",
+         experimental-warning-unary-request-duration config-file peer-client-cert-auth?",
     ),
     (Refused("log and tables are in one directory: use --data-dir"), "wal-dir"),
     (
@@ -48,8 +48,8 @@ const GROUPS: &[(Effect, &str)] = &[
         "snapshot-count max-snapshots max-wals snapshot-catchup-entries \
          experimental-snapshot-catchup-entries",
     ),
-    (Serve(Some("heartbeat-ms")), "heartbeat-interval"),
-    (Serve(Some("election-ms")), "election-timeout"),
+    (Nothing("it follows from --election-timeout"), "heartbeat-interval"),
+    (Serve(None), "election-timeout"),
     (
         Nothing("always enabled"),
         "initial-election-tick-advance? socket-reuse-address? strict-reconfig-check? pre-vote? \
@@ -65,7 +65,7 @@ const GROUPS: &[(Effect, &str)] = &[
         "quota-backend-bytes max-txn-ops max-request-bytes auto-compaction-mode auto-compaction-retention \
          cert-file key-file client-cert-auth? client-crl-file client-cert-allowed-hostname \
          trusted-ca-file auto-tls? peer-cert-file peer-key-file peer-client-cert-file \
-         peer-client-key-file peer-client-cert-auth? peer-trusted-ca-file peer-cert-allowed-cn \
+         peer-client-key-file peer-trusted-ca-file peer-cert-allowed-cn \
          peer-cert-allowed-hostname peer-crl-file peer-auto-tls? cipher-suites tls-min-version \
          tls-max-version cors host-whitelist auth-token auth-token-ttl bcrypt-cost \
          watch-progress-notify-interval",

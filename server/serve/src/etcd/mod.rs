@@ -143,7 +143,7 @@ mod tests {
         }
         for own in [
             "name",
-            "data",
+            "data-dir",
             "listen-client",
             "listen-peer",
             "cluster",
@@ -153,7 +153,7 @@ mod tests {
             "listen-client-http",
             "listen-metrics",
             "log-output",
-            "slow-call-ms",
+            "slow-request",
             "max-txn-ops",
         ] {
             assert!(known(own), "serve has no --{own}");

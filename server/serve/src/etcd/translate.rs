@@ -119,7 +119,7 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
     let mut put = |name: &str, value: &str| serve.extend([format!("--{name}"), value.to_owned()]);
     put("auto-compaction-retention", get("auto-compaction-retention").unwrap_or("0"));
     put("name", name);
-    put("data", &data);
+    put("data-dir", &data);
     put("listen-client", &listen_client.join(","));
     if let Some(urls) = get("listen-client-http-urls") {
         put("listen-client-http", &addresses("listen-client-http-urls", urls)?.join(","));
@@ -154,6 +154,8 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
             match (flag.is_switch, value) {
                 (true, "true") => serve.push(format!("--{own}")),
                 (true, _) => {}
+                // In etcd, this means no limit, which is the default here.
+                (false, value) if own == "quota-backend-bytes" && value.starts_with('-') => {}
                 (false, value) => serve.extend([format!("--{own}"), value.to_owned()]),
             }
         }
@@ -163,6 +165,10 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
 
 /// Refuses URLs that ask for TLS without a certificate, as etcd does. Their schemes are not passed on to `serve`.
 fn check_tls<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<(), String> {
+    // With the file, a node always requires certificates.
+    if get("peer-client-cert-auth") == Some("true") && get("peer-trusted-ca-file").is_none() {
+        return Err("--peer-client-cert-auth needs --peer-trusted-ca-file".to_owned());
+    }
     let of_clients = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"];
     let of_peers = ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"];
     let asks =
@@ -204,7 +210,7 @@ fn observing<'a>(
     }
     let either = |name: &str| get(name).or_else(|| get(&format!("experimental-{name}")));
     if let Some(text) = either("warning-unary-request-duration") {
-        put("slow-call-ms", &milliseconds("warning-unary-request-duration", text)?);
+        put("slow-request", &milliseconds("warning-unary-request-duration", text)?);
     }
     if either("enable-distributed-tracing") == Some("true") {
         put("otlp-endpoint", either("distributed-tracing-address").unwrap_or("localhost:4317"));
@@ -290,7 +296,7 @@ mod tests {
         check(
             "",
             &[],
-            "--name default --data default.etcd --listen-client localhost:2379 --listen-peer localhost:2380 \
+            "--name default --data-dir default.etcd --listen-client localhost:2379 --listen-peer localhost:2380 \
              --cluster default=localhost:2380 --cluster-token etcd-cluster",
         );
         check(
@@ -298,13 +304,13 @@ mod tests {
              --listen-peer-urls http://0.0.0.0:3 --initial-cluster a=http://h:3,b=http://i:3/ --initial-cluster-token t \
              --initial-cluster-state existing --election-timeout 500 --client-cert-auth --auto-tls=false",
             &[],
-            "--name a --data /d --listen-client 1.2.3.4:1,127.0.0.1:2 --listen-peer 0.0.0.0:3 --cluster a=h:3,b=i:3 --cluster-token t \
-             --advertise-client http://h:1 --cluster-state existing --election-ms 500 --client-cert-auth",
+            "--name a --data-dir /d --listen-client 1.2.3.4:1,127.0.0.1:2 --listen-peer 0.0.0.0:3 --cluster a=h:3,b=i:3 --cluster-token t \
+             --advertise-client http://h:1 --cluster-state existing --election-timeout 500 --client-cert-auth",
         );
         check(
             "--name b",
             &[("ETCD_NAME", "a"), ("ETCD_DATA_DIR", "/e"), ("ETCD_UNKNOWN", "x"), ("ETCD_DISCOVERY", "")],
-            "--name b --data /e --listen-client localhost:2379 --listen-peer localhost:2380 --cluster b=localhost:2380 \
+            "--name b --data-dir /e --listen-client localhost:2379 --listen-peer localhost:2380 --cluster b=localhost:2380 \
              --cluster-token etcd-cluster",
         );
     }
@@ -313,7 +319,7 @@ mod tests {
     fn a_configuration_file_stands_for_all_flags() {
         let serve =
             translated("--name b --config-file etcd.yml", &[("ETCD_NAME", "c")]).expect("valid").serve;
-        assert!(serve.join(" ").contains(" --name a --data /f "), "{serve:?}");
+        assert!(serve.join(" ").contains(" --name a --data-dir /f "), "{serve:?}");
         assert!(serve.join(" ").ends_with(" --max-txn-ops 1000"), "{serve:?}");
     }
 
@@ -381,7 +387,7 @@ mod tests {
         );
         check(
             "--log-outputs /var/log/etcd.log,stderr --warning-unary-request-duration 1m1.5s",
-            "--log-output /var/log/etcd.log,stderr --slow-call-ms 61500",
+            "--log-output /var/log/etcd.log,stderr --slow-request 61500",
         );
         assert!(translated("--log-level loud", &[]).is_err());
         assert!(translated("--warning-unary-request-duration 5", &[]).is_err());

@@ -54,22 +54,3 @@ pub struct Eviction {
     /// As [`crate::Dataset::memory_bytes`] counts.
     pub max_memory_bytes: u64,
 }
-
-/// A size in bytes, or with a unit: `k`, `m` and `g` are powers of 1000; `kb`, `mb` and `gb` are powers of 1024.
-#[must_use]
-pub fn parse_memory_size(text: &[u8]) -> Option<u64> {
-    let text = str::from_utf8(text).ok()?.to_ascii_lowercase();
-    let digits = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = match unit {
-        "" | "b" => 1,
-        "k" => 1_000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(unit)
-}

@@ -104,7 +104,7 @@ pub use effect::{Applied, Change, Effect, Expiry};
 pub use element_move::{ElementMove, MoveDecision};
 pub use entry::{UnixMs, Version};
 pub use evaluate::{Evaluated, Outcome, Transaction, is_costly};
-pub use eviction_policy::{Eviction, EvictionPolicy, parse_memory_size};
+pub use eviction_policy::{Eviction, EvictionPolicy};
 pub use failure::known as errors;
 pub use hash_seed::{HashSeed, key_digest};
 pub use in_shard::{WHOLE_VALUES_MAX_BYTES, too_large};

@@ -55,8 +55,8 @@ pub enum StartError {
     /// The peer address has changed, and the cluster has not confirmed that.
     #[error(
         "this data directory belongs to the member at {old}, but the settings have {new}, and no member confirms that.\n\
-         If the member has moved:             quorate member move --data {dir}\n\
-         If this is a copy, as for staging:   quorate member fork staging --data {dir}\n\
+         If the member has moved:             quorate member move --data-dir {dir}\n\
+         If this is a copy, as for staging:   quorate member fork staging --data-dir {dir}\n\
          See docs/operating/members.md"
     )]
     Moved { old: String, new: String, dir: PathBuf },

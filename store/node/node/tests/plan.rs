@@ -19,7 +19,7 @@ name = "players"
 level = "sequential"
 data = "redis"
 select = 1
-max_staleness_ms = 500
+max_staleness = '500ms'
 
 [[keyspace]]
 name = "visits"
@@ -81,7 +81,7 @@ fn for_programs() {
 fn lines_fit_into_80_columns() {
     let data = ["keys\"\n", "redis\"\nselect = 15\n"];
     let options =
-        ["", "max_staleness_ms = 60000", "durability = \"memory\"", "writes = 1", "writes = 3", "reads = 3"];
+        ["", "max_staleness = '60000ms'", "durability = \"memory\"", "writes = 1", "writes = 3", "reads = 3"];
     for (level, data, option) in Level::ALL
         .iter()
         .flat_map(|level| data.iter().flat_map(move |data| options.map(|o| (level, data, o))))

@@ -94,7 +94,7 @@ class Cluster(launcher.Cluster):
         self.endpoints = [node.endpoint for node in self.nodes]
         for node in self.nodes:
             if restore:
-                member = ["--name", node.name, "--data", node.data, "--cluster", node.members, "--cluster-token", token]
+                member = ["--name", node.name, "--data-dir", node.data, "--cluster", node.members, "--cluster-token", token]
                 run(options.quorate, "backup", "restore-cluster", *restore, *member)
             node.spawn()
         until(lambda: all(self.client("redis", at).dbsize() >= 0 for at in range(count)))

@@ -61,7 +61,7 @@ impl Release<'_> {
         let secrets = || self.kubectl("get secret quorate-root quorate-peer quorate-ca -o jsonpath={..data}");
         let certificate = || self.kubelet.secret("quorate-tls", "tls.crt");
         let before = (secrets()?, certificate()?);
-        self.change(&format!("--set settings.slow-call-ms=1000000 --set-json keyspaces=[{CARTS},{ORDERS}]"))?;
+        self.change(&format!("--set settings.slow-request=1000000 --set-json keyspaces=[{CARTS},{ORDERS}]"))?;
         self.exec("keyspace create orders --level linearizable")?;
         self.exec("kv put order 1 --keyspace orders")?;
         let is_stable = before == (secrets()?, certificate()?);

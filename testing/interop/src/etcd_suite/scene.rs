@@ -17,7 +17,7 @@ const ROOT: &str = "root:rootpwd";
 /// The tests wait until a token has expired.
 const USERS: [&str; 4] = ["--auth-token-ttl", "3", "--bcrypt-cost", "4"];
 /// The tests treat every election as a failure, and on a busy machine, a leader can stall for a second.
-const TIMEOUT: [&str; 2] = ["--election-ms", "1200"];
+const TIMEOUT: [&str; 2] = ["--election-timeout", "1200"];
 const MEMBERS: usize = 3;
 /// Setting up the cluster may have to wait for the first leader.
 const SETUP_TIMEOUT: &str = "20s";

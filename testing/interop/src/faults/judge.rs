@@ -71,7 +71,18 @@ pub fn judge(
     format::write_jsonl(history, BufWriter::new(file)).map_err(lost)?;
     let (model, level) = workload.demand();
     let mut command = Command::new(&programs.quorate);
-    command.args(["check", "--json", "--model", model, "--level", level, "--time", TIME, "--memory", MEMORY]);
+    command.args([
+        "check",
+        "--json",
+        "--model",
+        model,
+        "--level",
+        level,
+        "--timeout",
+        TIME,
+        "--memory-limit",
+        MEMORY,
+    ]);
     let output = command.arg(path).stdin(Stdio::null()).output();
     let output = output.map_err(|source| format!("cannot run the checker: {source}"))?;
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();

@@ -24,7 +24,7 @@ use xtask::interop::EXIT_SKIPPED;
 const KEYSPACE: &str = "sharded";
 /// All nodes share the cores of one machine. With the default timeouts, the elections of their shards can take so much
 /// processor time that no vote arrives in time.
-const TIMING: &str = "heartbeat-ms = 250\nelection-ms = 1000\n";
+const TIMING: &str = "election-timeout = 1000\n";
 /// With 128 shards, each node has several to move.
 const MANY_SHARDS: &str = "shards = 128\n";
 const INITIAL: usize = 12;

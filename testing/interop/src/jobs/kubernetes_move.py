@@ -91,7 +91,7 @@ def undo_deletion(cluster, kubernetes):
 
 
 def trial(quorate):
-    with Cluster(quorate, "--election-ms", "1000", name="kubernetes") as cluster:
+    with Cluster(quorate, "--election-timeout", "1000", name="kubernetes") as cluster:
         cluster.start("")
         kubernetes = Kubernetes(cluster)
         _, source = start_etcd(cluster, "https", "--client-cert-auth", *flags("trusted-ca-file cert-file key-file", TLS))

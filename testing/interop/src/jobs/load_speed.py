@@ -24,7 +24,7 @@ end"""
 
 
 def one_node(quorate):
-    cluster = Cluster(quorate, "--election-ms", "1000", name="speed")
+    cluster = Cluster(quorate, "--election-timeout", "1000", name="speed")
     cluster.start("", nodes=1)
     return cluster
 

@@ -260,7 +260,7 @@ def interruptions():
 
 def pause():
     """The lists of the clients are long, so the pause must grow neither with the keys nor with their values."""
-    with Cluster(options.quorate, "--election-ms", "1000") as cluster:
+    with Cluster(options.quorate, "--election-timeout", "1000") as cluster:
         cluster.start("shards = 8")
         first = cluster.nodes[0]
         fill(first, options.keys)

@@ -96,7 +96,7 @@ def run_victim(nodes, results):
 
 class Trial:
     def __init__(self):
-        flags = ["--redis-maxmemory", f"{MEMORY_MIB * 3 // 4}mb"]
+        flags = ["--memory-limit", f"{MEMORY_MIB * 3 // 4}mb"]
         self.cluster = launcher.Cluster(OPTIONS.program, "nodes", 1 if OPTIONS.smoke else 3, flags, root_password="pw")
         atexit.register(self.cluster.close)
         self.cluster.start_all()

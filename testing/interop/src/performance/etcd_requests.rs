@@ -100,8 +100,7 @@ fn failover(session: &mut Session<'_>, system: System, name: &str, load: &str) -
     let (flags, duration_ms): (&[&str], u32) = match (system, load) {
         (System::Etcd, DEFAULT_TIMEOUTS) => (&[], 5000),
         (System::Etcd, _) => (&["--election-timeout", "150", "--heartbeat-interval", "30"], 2000),
-        (System::Quorate, DEFAULT_TIMEOUTS) => (&[], 2000),
-        (System::Quorate, _) => (&["--election-ms", "150", "--heartbeat-ms", "30"], 2000),
+        (System::Quorate, _) => (&[], 2000),
     };
     let binaries = &session.programs.binaries;
     let mut servers = Servers::start_with(system, binaries, session.data, 3, flags)?;

@@ -76,7 +76,7 @@ impl RedisServers {
             binary,
             3,
             &format!("{LINEARIZABLE}{settings}"),
-            &["--election-ms", "1000"],
+            &["--election-timeout", "1000"],
             dir,
         )
     }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 pub const MIB: u64 = 1 << 20;
 /// The nodes share the cores with each other and with the clients. With the default timeouts, a busy machine would
 /// cause elections.
-pub const TIMING: &str = "heartbeat-ms = 100\nelection-ms = 1000\n";
+pub const TIMING: &str = "election-timeout = 1000\n";
 /// A data directory may exceed twice its data by this many log segments.
 const ALLOWANCE_SEGMENTS: u64 = 16;
 

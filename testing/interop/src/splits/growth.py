@@ -107,7 +107,7 @@ def settled():
 
 
 # All nodes share the cores of one machine, so they get more time for elections.
-flags = f"--redis-followers redirect --heartbeat-ms 250 --election-ms 1000 --repair-after {options.repair_after}"
+flags = f"--redis-followers redirect --election-timeout 1000 --repair-after {options.repair_after}"
 with Cluster(options.quorate, *flags.split()) as cluster:
     cluster.start(f'replicas = 3\nsplit_bytes = "{options.split_mib}mb"')
     assert len(cluster.keyspace()["shards"]) == 1

@@ -23,7 +23,7 @@ options = parser.parse_args()
 
 def cpu():
     """The speed of a machine changes within seconds. So each round loads both clusters at the same time."""
-    clusters = {name: Cluster(options.quorate, "--election-ms", "1000", name=name) for name in ["plain", "sharded"]}
+    clusters = {name: Cluster(options.quorate, "--election-timeout", "1000", name=name) for name in ["plain", "sharded"]}
     with clusters["plain"], clusters["sharded"], ThreadPoolExecutor(2) as pool:
         clusters["plain"].start("")
         clusters["sharded"].start("replicas = 3")

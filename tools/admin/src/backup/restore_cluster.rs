@@ -25,7 +25,7 @@ const LEFT_BEHIND: &str = "the settings of the nodes, jobs, and dropped keyspace
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
   quorate backup restore-cluster s3://backups/production --cluster-token production-2 \\
-      --name n1 --data /var/lib/quorate --cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380
+      --name n1 --data-dir /var/lib/quorate --cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380
 
 Run this on each machine, with its own --name. The new cluster can have any number of nodes. Then start each one with `quorate serve`, the same cluster and token, and your settings for TLS. If the old cluster still runs, give all nodes the same --at: nodes with different data refuse each other.")]
 pub(crate) struct Args {

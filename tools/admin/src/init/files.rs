@@ -231,7 +231,7 @@ fn configuration(node: &Node, cluster: &Cluster) -> String {
         "# Settings of the node {name}. `quorate serve --help` lists all of them: each flag is also a setting here.
 
 name = \"{name}\"
-data = \"{DATA}\"
+data-dir = \"{DATA}\"
 cluster-token = {token}
 # Written by the node. With an empty data directory, it then rejoins, and never founds another cluster
 members-file = \"{INSTALLED}/{MEMBERS_FILE}\"

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Create a keyspace, and wait until every node that responds serves it
 #[derive(clap::Args, Debug)]
-#[command(mut_arg("level", |level| level.required(true)))]
+#[command(mut_arg("level", |level| level.default_value("linearizable")))]
 #[command(after_help = "Examples:
   quorate keyspace create orders --level linearizable
   quorate keyspace create carts --level causal --data redis --select 2
@@ -50,8 +50,8 @@ impl Create {
 /// Change settings of a keyspace while it serves clients
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate keyspace alter catalog --level linearizable --unset max-staleness-ms
-  quorate keyspace alter sessions --maxmemory 2gb --eviction allkeys-lru
+  quorate keyspace alter catalog --level linearizable --unset max-staleness
+  quorate keyspace alter sessions --quota-bytes 2gb --eviction allkeys-lru
   quorate keyspace alter players --replicas 3
   quorate keyspace alter players --shards 2
   quorate keyspace alter carts --level causal --dry-run
@@ -84,7 +84,7 @@ pub(crate) struct Alter {
 pub(super) struct Changes {
     #[command(flatten)]
     settings: SettingFlags,
-    /// Reset settings to their defaults, such as read-only or max-staleness-ms
+    /// Reset settings to their defaults, such as read-only or max-staleness
     #[arg(long, value_name = "SETTING,...", value_delimiter = ',')]
     unset: Vec<String>,
     /// Continue without the keys that the new declaration cannot hold, such as lists in a causal keyspace

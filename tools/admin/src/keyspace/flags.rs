@@ -2,6 +2,7 @@
 
 use clap::builder::{PossibleValuesParser, StringValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use quorate_command::args::{duration, size};
 use quorate_node::declaration::Settings;
 use serde_json::Value;
 use std::sync::LazyLock;
@@ -21,6 +22,7 @@ fn flag(setting: &'static str, [name, value]: &'static [String; 2], schema: &'st
         .long(name.as_str())
         .value_name(value.as_str())
         .help(about.trim_end_matches('.').replace('\n', " "))
+        .visible_aliases((setting == "quota_bytes").then_some("maxmemory"))
         .help_heading("Settings");
     let types = &schema["type"];
     let can_be =
@@ -34,7 +36,9 @@ fn flag(setting: &'static str, [name, value]: &'static [String; 2], schema: &'st
             .action(ArgAction::SetTrue)
             .value_parser(clap::builder::BoolValueParser::new().map(Value::from))
     } else if can_be("integer") && can_be("string") {
-        flag.value_name("SIZE").value_parser(text)
+        flag.value_name("SIZE").value_parser(|text: &str| size(text).map(Value::from))
+    } else if schema["pattern"].is_string() {
+        flag.value_name("TIME").value_parser(|text: &str| duration(text).map(|_| Value::from(text)))
     } else if can_be("integer") {
         let min = schema["minimum"].as_u64().unwrap_or(0);
         let max = schema["maximum"].as_u64().unwrap_or(u32::MAX.into());

@@ -222,9 +222,7 @@ impl Cluster {
         for (keyspace, databases) in used {
             let len_bytes = databases.iter().map(|database| file.memory_bytes[usize::from(*database)]).sum();
             problems.extend(misfits(keyspace, databases, file));
-            if let Some(limit) =
-                keyspace.maxmemory.or(keyspace.quota_bytes).filter(|limit| limit.0 < len_bytes)
-            {
+            if let Some(limit) = keyspace.quota_bytes.filter(|limit| limit.0 < len_bytes) {
                 let [needed, limit] = [len_bytes, limit.0].map(bytes);
                 problems.push(format!(
                     "keyspace {} would refuse or evict keys: they need {needed}, and its limit is {limit}",

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 /// Let a stopped node start at a new peer address, without the help of a majority
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
-  quorate member move --data /var/lib/quorate
+  quorate member move --data-dir /var/lib/quorate
 
 Run it on the machine of each node that gets a new address, and then start the node with its new settings. The node
 remains the same member. For a copy of a disk, use `quorate member fork`.")]
 pub(crate) struct Move {
     /// Data directory of the node
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "data-dir", value_name = "DIR")]
     data: PathBuf,
 }
 
@@ -35,7 +35,7 @@ impl Move {
 /// Turn a copy of a node's disk into a member of a separate cluster
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
-  quorate member fork staging --data /var/lib/quorate
+  quorate member fork staging --data-dir /var/lib/quorate
 
 Run it with the same name on the copy of each member, before you start them with their own addresses. They never connect
 to the original cluster again, so do not run it on one of its disks. The new cluster has the same data and users. Its
@@ -44,7 +44,7 @@ pub(crate) struct Fork {
     /// Name of the new cluster. Each cluster from the same original needs another one
     name: String,
     /// The copied data directory
-    #[arg(long, value_name = "DIR")]
+    #[arg(long = "data-dir", value_name = "DIR")]
     data: PathBuf,
 }
 

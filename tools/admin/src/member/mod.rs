@@ -138,7 +138,7 @@ fn start_command(added: &pb::Member, members: &[pb::Member]) -> String {
     let has_tls = members.iter().flat_map(|member| &member.peer_ur_ls).any(|url| url.starts_with("https://"));
     let tls = if has_tls { " --peer-auto-tls" } else { "" };
     format!(
-        "quorate serve --name {name} --data /var/lib/quorate --cluster {name}={address} --join {others} \\
+        "quorate serve --name {name} --data-dir /var/lib/quorate --cluster {name}={address} --join {others} \\
     --listen-client {host}:2379 --listen-redis {host}:6379 --peer-secret-file /etc/quorate/peer-secret{tls}
 Copy the secret from another member, and add the flags for certificates that it has.
 If the cluster comes from `quorate init`, this command writes all files of the new machine instead:

@@ -24,13 +24,13 @@ const BUMP_MAX: i64 = 1_000_000_000_000_000;
 /// The default for a backup of a whole cluster, whose clients usually continue with the new one.
 pub(crate) const CLUSTER_BUMP: i64 = 1_000_000_000;
 
-pub(crate) const HOW_TO_START: &str = "start it with `quorate serve`, your settings for TLS and users, and the same --name, --data, --cluster and --cluster-token";
+pub(crate) const HOW_TO_START: &str = "start it with `quorate serve`, your settings for TLS and users, and the same --name, --data-dir, --cluster and --cluster-token";
 
 /// Create the data directory of one node of a new cluster from backups
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate snapshot restore backup.db --cluster-token prod-2 \\
-      --data /var/lib/quorate --name n1 \\
+      --data-dir /var/lib/quorate --name n1 \\
       --cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380
   quorate snapshot restore /backup/2026-12-24 --cluster-token prod-2
   quorate snapshot restore default.db orders.db --cluster-token prod-2
@@ -77,7 +77,7 @@ pub(crate) struct NewNode {
     #[arg(long, default_value = "n1")]
     name: String,
     /// Data directory to create; it must not contain data [default: quorate-data/NAME]
-    #[arg(long)]
+    #[arg(long = "data-dir", value_name = "DIR")]
     data: Option<PathBuf>,
     /// All members of the new cluster with their peer addresses, comma-separated [default: this node alone]
     #[arg(long, value_name = "NAME=HOST:PORT,…", value_parser = parse_cluster)]

@@ -35,7 +35,7 @@ impl Keyspaces {
             declared.expect("a string takes everything");
         };
         if let Some(redis) = &scenario.redis {
-            let staleness = redis.max_staleness_ms.map(|ms| format!("max_staleness_ms = {ms}\n"));
+            let staleness = redis.max_staleness_ms.map(|ms| format!("max_staleness = '{ms}ms'\n"));
             let region =
                 redis.leader_region.map(|region| format!("leader_region = \"{}\"\n", region_name(region)));
             let cache =

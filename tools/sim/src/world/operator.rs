@@ -131,7 +131,7 @@ fn laid_out(
             durability,
             writes: None,
             leader_region: None,
-            maxmemory: None,
+            quota_bytes: None,
             eviction: None,
             ..wanted
         };

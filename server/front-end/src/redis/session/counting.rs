@@ -97,7 +97,7 @@ impl RedisSession {
         let cause = match cause {
             // A client can demand more nodes than there are.
             RefusalCause::TooFewReplicas if self.quorum != Quorum::default() => RefusalCause::Client,
-            RefusalCause::Memory if keyspace.declaration().quota_bytes.is_some() => RefusalCause::Quota,
+            RefusalCause::Memory if keyspace.declaration().hard_quota().is_some() => RefusalCause::Quota,
             cause => cause,
         };
         keyspace.count_errors(label.command, cause, 1, error);

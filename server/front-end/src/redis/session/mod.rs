@@ -192,7 +192,7 @@ impl RedisSession {
             .declared
             .get(index)
             .filter(|declared| declared.level.has_leader() && self.max_staleness.is_none())?;
-        let has_quota = declared.quota_bytes.is_some()
+        let has_quota = declared.hard_quota().is_some()
             || declared.quota_requests_per_s.is_some()
             || !self.permits.contains(declared.id);
         let is_restricted =
@@ -294,7 +294,7 @@ impl RedisSession {
             }
         }
         let rights = rights.filter(|_| !listing.is_empty()).map(std::borrow::Cow::into_owned);
-        let quota_bytes = keyspace.declaration().quota_bytes;
+        let quota_bytes = keyspace.declaration().hard_quota();
         if let Request::Transaction { watched, .. } = &mut request {
             bind(watched, id);
         }

@@ -119,9 +119,9 @@ pub(super) fn without_overshoot(len_bytes: u64) -> u64 {
 }
 
 pub(super) fn check_limit(total_bytes: u64, wanted: &Keyspace) -> Result<(), String> {
-    if let Some(limit) = wanted.maxmemory.or(wanted.quota_bytes).filter(|limit| limit.0 < total_bytes) {
+    if let Some(limit) = wanted.quota_bytes.filter(|limit| limit.0 < total_bytes) {
         return Err(format!(
-            "the data has {}, but the keyspace may have only {}: raise its maxmemory or quota_bytes",
+            "the data has {}, but the keyspace may have only {}: raise its quota_bytes",
             shown_size(total_bytes),
             shown_size(limit.0)
         ));
@@ -176,7 +176,7 @@ fn check_shares(survey: &Survey, hidden: &Keyspace) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "each new shard gets a part of maxmemory or quota_bytes, and one has more data than that: raise the limit to {}, \
+        "each new shard gets a part of quota_bytes, and one has more data than that: raise the limit to {}, \
          use fewer shards, or give fewer keys the same {{tag}}",
         shown_size(needed_bytes)
     ))

@@ -206,7 +206,7 @@ async fn a_node_without_a_valid_certificate_is_rejected() {
 async fn reads_are_within_the_declared_staleness_or_fail() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut configs = configs(dir.path(), 3);
-    let text = "[[keyspace]]\nname = \"a\"\nlevel = \"sequential\"\nmax_staleness_ms = 20";
+    let text = "[[keyspace]]\nname = \"a\"\nlevel = \"sequential\"\nmax_staleness = '20ms'";
     for config in &mut configs {
         config.declarations = Declarations::parse(text).expect("a declaration");
     }

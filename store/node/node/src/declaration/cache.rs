@@ -1,7 +1,7 @@
 //! The limit of a keyspace that is a cache, and which keys are evicted there.
 
 use super::{Data, DeclarationError, Keyspace};
-use quorate_redis_data::{Eviction, EvictionPolicy, parse_memory_size};
+use quorate_redis_data::{Eviction, EvictionPolicy};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
@@ -56,13 +56,13 @@ impl<'de> Deserialize<'de> for MemorySize {
         }
         let bytes = match Written::deserialize(deserializer) {
             Ok(Written::Number(bytes)) => Some(bytes),
-            Ok(Written::String(text)) => parse_memory_size(text.as_bytes()),
+            Ok(Written::String(text)) => quorate_types::units::size(&text).ok(),
             Err(_) => None,
         };
         let bytes = bytes.filter(|bytes| *bytes > 0);
         bytes
             .map(MemorySize)
-            .ok_or_else(|| de::Error::custom("this must be a size with a whole number, such as \"1500mb\""))
+            .ok_or_else(|| de::Error::custom("this must be a size above 0, such as \"1500mb\""))
     }
 }
 
@@ -80,20 +80,25 @@ impl Keyspace {
     /// The limit for the size of its data. `None`: only the memory of the node limits it.
     #[must_use]
     pub fn eviction(&self) -> Option<Eviction> {
-        let quota = self.quota_bytes.filter(|_| self.data == Data::Redis);
-        let MemorySize(max_memory_bytes) = self.maxmemory.or(quota)?;
+        let MemorySize(max_memory_bytes) = self.quota_bytes.filter(|_| self.data == Data::Redis)?;
         let policy = self.eviction.map_or(EvictionPolicy::NoEviction, |Policy(policy)| policy);
         Some(Eviction { policy, max_memory_bytes })
+    }
+
+    /// The size at which it refuses writes. `None` for a cache, which evicts keys instead.
+    #[must_use]
+    pub fn hard_quota(&self) -> Option<MemorySize> {
+        self.quota_bytes.filter(|_| !self.eviction.is_some_and(|Policy(policy)| policy.evicts()))
     }
 }
 
 /// Whether the keyspace can have the limit that it declares.
 pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
     let name = keyspace.name.clone();
-    let is_cache = keyspace.eviction.is_some() || keyspace.maxmemory.is_some();
+    let is_cache = keyspace.eviction.is_some();
     if is_cache && keyspace.data != Data::Redis {
         Err(DeclarationError::CacheWithoutRedis { name })
-    } else if is_cache && keyspace.maxmemory.is_none() {
+    } else if is_cache && keyspace.quota_bytes.is_none() {
         Err(DeclarationError::CacheWithoutLimit { name })
     } else {
         Ok(())
@@ -118,17 +123,20 @@ mod tests {
         let redis = |more: &str| format!("level = \"sequential\"\ndata = \"redis\"\n{more}\n");
         check(
             &redis("eviction = \"allkeys-lru\"\nmaxmemory = \"500mb\""),
-            "maxmemory=524288000 eviction=allkeys-lru",
+            "quota_bytes=524288000 eviction=allkeys-lru",
         );
-        check(&redis("maxmemory = 1000"), "maxmemory=1000");
-        check(&redis("eviction = \"volatile-ttl\""), "declare `maxmemory` too");
+        check(&redis("maxmemory = 1000"), "quota_bytes=1000");
+        check(&redis("eviction = \"volatile-ttl\""), "declare `quota_bytes` too");
         check(
             &redis("eviction = \"lru\"\nmaxmemory = 1"),
             "unknown eviction policy `lru`: use one of noeviction, ",
         );
         check(&redis("maxmemory = \"lots\""), "must be a size");
         check(&redis("maxmemory = 0"), "must be a size");
-        check("level = \"linearizable\"\nmaxmemory = 5", "only for keyspaces with `data = \"redis\"`");
-        check("level = \"causal\"\ndata = \"redis\"\nmaxmemory = 5", "maxmemory=5");
+        check(
+            "level = \"linearizable\"\nmaxmemory = 5\neviction = 'allkeys-lru'",
+            "only for keyspaces with `data = \"redis\"`",
+        );
+        check("level = \"causal\"\ndata = \"redis\"\nmaxmemory = 5", "quota_bytes=5");
     }
 }

@@ -106,13 +106,13 @@ impl Keyspace {
         match setting {
             "level" => u64::MAX - self.level as u64,
             "durability" => (self.durability == Durability::Disk).into(),
-            "max_staleness_ms" if self.level == Level::Linearizable => u64::MAX,
-            "max_staleness_ms" => self.max_staleness_ms.map_or(0, |ms| u64::MAX - u64::from(ms)),
+            "max_staleness" if self.level == Level::Linearizable => u64::MAX,
+            "max_staleness" => self.max_staleness_ms.map_or(0, |ms| u64::MAX - u64::from(ms)),
             "writes" => self.writes.unwrap_or(DEFAULT_WRITE_QUORUM).into(),
             "reads" => self.reads.unwrap_or(1).into(),
             "replicas" => self.replicas.unwrap_or(u8::MAX).into(),
             // The size up to which all keys stay.
-            "eviction" | "maxmemory" => {
+            "eviction" | "quota_bytes" => {
                 let evicting = self.eviction().filter(|eviction| eviction.policy.evicts());
                 evicting.map_or(u64::MAX, |eviction| eviction.max_memory_bytes)
             }

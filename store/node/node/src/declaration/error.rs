@@ -75,12 +75,10 @@ pub enum DeclarationError {
         "keyspace {name:?}: {region:?} is not a region: use lowercase letters, digits and '-', as for `quorate serve --region`"
     )]
     BadRegion { name: String, region: String },
-    #[error(
-        "keyspace {name:?}: `eviction` and `maxmemory` are only for keyspaces with `data = \"redis\"`: remove them"
-    )]
+    #[error("keyspace {name:?}: `eviction` is only for keyspaces with `data = \"redis\"`: remove it")]
     CacheWithoutRedis { name: String },
     #[error(
-        "keyspace {name:?}: `eviction` needs a limit for the size of the data: declare `maxmemory` too, such as \"500mb\""
+        "keyspace {name:?}: `eviction` needs a limit for the size of the data: declare `quota_bytes` too, such as \"500mb\""
     )]
     CacheWithoutLimit { name: String },
     #[error("keyspace {name:?}: `writes` and `reads` are numbers of nodes: use 1 or more")]
@@ -94,7 +92,7 @@ pub enum DeclarationError {
     )]
     DefaultIsLinearizable { level: Level },
     #[error(
-        "keyspace {name:?}: `max_staleness_ms` is only for sequential keyspaces; {}",
+        "keyspace {name:?}: `max_staleness` is only for sequential keyspaces; {}",
         match level {
             Level::Causal => "a causal keyspace serves reads on every node, even while it is cut off: remove it, or declare the keyspace sequential",
             Level::Eventual => "for fresh reads in an eventual keyspace, `reads` and `writes` together must be more than the number of nodes with the data: remove it, or declare the keyspace sequential",
@@ -103,7 +101,7 @@ pub enum DeclarationError {
     )]
     NoBoundedStaleness { name: String, level: Level },
     #[error(
-        "keyspace {name:?}: `max_staleness_ms` must be at least 1; if reads must never be stale, declare the keyspace linearizable"
+        "keyspace {name:?}: `max_staleness` must be at least 1ms; if reads must never be stale, declare the keyspace linearizable"
     )]
     NoStaleness { name: String },
     #[error("keyspace {name:?}: `select` is only for keyspaces with `data = \"redis\"`")]
@@ -121,8 +119,6 @@ pub enum DeclarationError {
         "keyspace {name:?}: `other_databases` is only for a keyspace with `data = \"redis\"` and without `select`"
     )]
     OtherDatabases { name: String },
-    #[error("keyspace {name:?}: `quota_bytes` and `maxmemory` both limit the size: remove one of them")]
-    TwoSizeLimits { name: String },
     #[error("keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be read-only")]
     DefaultIsWritable,
     #[error(

@@ -83,7 +83,7 @@ impl Keyspace {
             // A causal keyspace would not wait for replicas that it cannot reach.
             level: if self.level == Level::Causal { Level::Eventual } else { self.level },
             durability: Durability::Disk,
-            maxmemory: None,
+
             eviction: None,
             quota_bytes: None,
             read_only: false,

@@ -18,7 +18,7 @@
 //! [[keyspace]]
 //! name = "catalogue"
 //! level = "sequential"
-//! max_staleness_ms = 500
+//! max_staleness = '500ms'
 //!
 //! [[keyspace]]
 //! name = "players"
@@ -41,6 +41,7 @@ mod difference;
 mod error;
 mod job_step;
 mod level;
+mod milliseconds;
 mod settings;
 mod shards;
 
@@ -142,8 +143,14 @@ pub struct Keyspace {
     /// Give the keyspace all database numbers that no other keyspace has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub other_databases: bool,
-    /// Refuse sequential reads that could be older than this.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Refuse sequential reads that could be older than this, such as 500ms.
+    #[serde(
+        default,
+        rename = "max_staleness",
+        with = "milliseconds",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "Option<String>", pattern("^([0-9.]+(ms|s|m|h))+$"))]
     pub max_staleness_ms: Option<u32>,
     /// Number of nodes that must have a causal or eventual write; the default is 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -176,10 +183,10 @@ pub struct Keyspace {
     /// Size at which a shard of a linearizable keyspace with `replicas` splits; the default is 1gb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split_bytes: Option<MemorySize>,
-    /// Size of Redis data at which keys are evicted or writes are refused, such as 500mb.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub maxmemory: Option<MemorySize>,
-    /// Which keys are evicted at `maxmemory`; the default is none.
+    /// Size of the data at which writes are refused, or with `eviction`, keys are evicted, such as 500mb. Redis calls it maxmemory.
+    #[serde(default, alias = "maxmemory", skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<MemorySize>,
+    /// Which keys are evicted at `quota_bytes`; the default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub eviction: Option<Policy>,
     /// Preferred region of the leader.
@@ -188,9 +195,6 @@ pub struct Keyspace {
     /// Refuse writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub read_only: bool,
-    /// Size of the data at which writes are refused, such as 500mb.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub quota_bytes: Option<MemorySize>,
     /// Requests per second that each node accepts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_requests_per_s: Option<NonZeroU32>,
@@ -226,7 +230,7 @@ impl Keyspace {
             gate: Gate::default(),
             lost_databases: 0,
             split_bytes: None,
-            maxmemory: None,
+
             eviction: None,
             leader_region: None,
             read_only: false,
@@ -372,7 +376,7 @@ impl Declarations {
     /// # Errors
     /// [`DeclarationError`] if there are too many keyspaces, or if another keyspace has this name.
     pub fn with_redis(mut self) -> Result<Declarations, DeclarationError> {
-        if self.selected(0).is_none() {
+        if self.selected(0).is_none() && self.get(REDIS_KEYSPACE).is_none_or(|own| own.data != Data::Redis) {
             self.add(Keyspace { other_databases: true, ..Keyspace::plain(REDIS_KEYSPACE, Data::Redis) })?;
         }
         self.check_size()?;
@@ -496,8 +500,6 @@ impl Keyspace {
             Err(DeclarationError::SelectTooHigh { name })
         } else if self.other_databases && !self.may_have_other_databases() {
             Err(DeclarationError::OtherDatabases { name })
-        } else if self.maxmemory.is_some() && self.quota_bytes.is_some() {
-            Err(DeclarationError::TwoSizeLimits { name })
         } else {
             Ok(())
         }
@@ -607,19 +609,19 @@ mod tests {
 
     #[test]
     fn only_sequential_keyspaces_have_a_maximum_staleness() {
-        let bounded = |level, ms| one("a", level) + &format!("max_staleness_ms = {ms}\n");
+        let bounded = |level, ms| one("a", level) + &format!("max_staleness = '{ms}ms'\n");
         check(
             &bounded("sequential", 500),
-            "a level=sequential durability=disk data=keys max_staleness_ms=500\ndefault level=linearizable durability=disk data=keys\n",
+            "a level=sequential durability=disk data=keys max_staleness=500ms\ndefault level=linearizable durability=disk data=keys\n",
         );
         check(
             &bounded("linearizable", 500),
-            "keyspace \"a\": `max_staleness_ms` is only for sequential keyspaces; reads of a linearizable \
+            "keyspace \"a\": `max_staleness` is only for sequential keyspaces; reads of a linearizable \
              keyspace are never stale: remove it\n",
         );
         check(
             &bounded("sequential", 0),
-            "keyspace \"a\": `max_staleness_ms` must be at least 1; if reads must never be stale, declare \
+            "keyspace \"a\": `max_staleness` must be at least 1ms; if reads must never be stale, declare \
              the keyspace linearizable\n",
         );
     }

@@ -58,8 +58,9 @@ impl Settings {
     pub fn applied_to(&self, was: &Keyspace) -> serde_json::Result<Keyspace> {
         let mut all: Map<String, Value> = serde_json::from_value(serde_json::to_value(was)?)?;
         for (name, value) in &self.0 {
+            let name = if name == "maxmemory" { "quota_bytes" } else { name };
             if !value.is_null() || SCHEMA["properties"].get(name).is_none() {
-                all.insert(name.clone(), value.clone());
+                all.insert(name.to_owned(), value.clone());
             } else if is_required(name) {
                 return Err(de::Error::custom(format!("`{name}` has no default")));
             } else {

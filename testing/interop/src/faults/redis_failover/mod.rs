@@ -24,7 +24,7 @@ const PYTHON: [&str; 2] = ["redis==8.2.1", "valkey-glide-sync==2.6.0"];
 const JAVASCRIPT: [&str; 2] = ["ioredis@6.2.0", "redis@6.4.0"];
 const DIR: &str = "target/redis-failover";
 const MEMBERS: usize = 3;
-const TIMING: &str = "election-ms = 1000\nheartbeat-ms = 100\n";
+const TIMING: &str = "election-timeout = 1000\n";
 const KEYSPACE: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
 
 #[derive(Clone, Copy, Debug)]

@@ -24,7 +24,7 @@ pub async fn cache_evicts(check: &Check<'_>) -> Result<(), String> {
          maxmemory = \"{}mb\"\neviction = \"allkeys-lru\"\n",
         CACHE_LEN_BYTES / MIB
     );
-    let limit = ["--redis-maxmemory", &format!("{}mb", NODE_LEN_BYTES / MIB)];
+    let limit = ["--memory-limit", &format!("{}mb", NODE_LEN_BYTES / MIB)];
     let mut nodes = check.setup(&keyspace, &limit).start::<1>().await?;
     let outcome = overfill(&mut Redis::new(vec![nodes[0].addresses.redis.clone()], 1)).await;
     unless_exited(&mut nodes, outcome)

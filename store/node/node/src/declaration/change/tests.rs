@@ -124,8 +124,8 @@ fn only_a_stronger_guarantee_waits_for_all_members() {
         }
     };
     check("sequential", "", &[]);
-    check("sequential", "max_staleness_ms = 500", &["n2"]);
-    check("sequential", "max_staleness_ms = 900\ndurability = \"memory\"", &[]);
+    check("sequential", "max_staleness = '500ms'", &["n2"]);
+    check("sequential", "max_staleness = '900ms'\ndurability = \"memory\"", &[]);
     check("linearizable", "durability = \"memory\"", &["n2"]);
     check("linearizable", "maxmemory = 5\neviction = \"allkeys-lru\"", &["n2"]);
     check("linearizable", "maxmemory = 5", &["n2"]);

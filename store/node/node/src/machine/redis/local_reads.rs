@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn staleness_counts_from_the_request_for_a_proof() {
         let at = Time::from_millis;
-        let mut bounded = reads("level = \"sequential\"\nmax_staleness_ms = 100\n");
+        let mut bounded = reads("level = \"sequential\"\nmax_staleness = '100ms'\n");
         assert!(!bounded.are_allowed(at(1), None) && bounded.need_proof(at(1), None));
         bounded.request_proof(at(1));
         assert!(!bounded.need_proof(at(51), None), "one is on its way");
@@ -144,8 +144,8 @@ mod tests {
         };
         check("level = \"linearizable\"\n", ms(100), 100);
         check("level = \"sequential\"\n", ms(100), 100);
-        check("level = \"sequential\"\nmax_staleness_ms = 50\n", ms(100), 50);
-        check("level = \"sequential\"\nmax_staleness_ms = 200\n", ms(100), 100);
+        check("level = \"sequential\"\nmax_staleness = '50ms'\n", ms(100), 50);
+        check("level = \"sequential\"\nmax_staleness = '200ms'\n", ms(100), 100);
         let mut linearizable = reads("level = \"linearizable\"\n");
         linearizable.on_proved(at(1), at(1));
         assert!(!linearizable.are_allowed(at(1), None) && !linearizable.are_allowed(at(1), ms(0)));

@@ -576,7 +576,7 @@ mod tests {
 
     #[test]
     fn a_leader_serves_stale_reads_without_a_round_as_long_as_they_are_fresh_enough() {
-        let declared = "[[keyspace]]\nname = \"a\"\nlevel = \"sequential\"\nmax_staleness_ms = 100";
+        let declared = "[[keyspace]]\nname = \"a\"\nlevel = \"sequential\"\nmax_staleness = '100ms'";
         let mut replica = follower();
         replica.fresh_reads.local = LocalReads::new(Declarations::parse(declared).unwrap().get("a").unwrap());
         replica.on_role(Term(1), true, &mut Vec::new());
