@@ -117,7 +117,9 @@ pub enum Refused {
         "this node was removed from the cluster: stop it, and let a new node with an empty directory join instead"
     )]
     Removed,
-    #[error("`quorate recover` has declared this node lost: its data directory must not be started again")]
+    #[error(
+        "`quorate member recover` has declared this node lost: its data directory must not be started again"
+    )]
     Lost,
     /// The acceptor is an initial member that does not participate in the cluster yet.
     #[error("the other node waits until all initial members have been started")]
@@ -748,5 +750,28 @@ mod tests {
                 found => assert_eq!((refused(&found), is_reported), (Some(Refused::Secret), false)),
             }
         }
+    }
+
+    /// `cli/fixtures/record.py` has recorded it between real nodes.
+    #[tokio::test]
+    async fn a_connection_of_the_first_release_is_read_and_written_alike() {
+        use crate::transport::frame;
+        let mut recorded = &include_bytes!("../../fixtures/connection-0.1.0.bin")[..];
+        let stream = &mut tokio::io::join(&mut recorded, tokio::io::sink());
+        let (_, hello) =
+            super::read_hello(&mut super::Exchange { stream, proof: None }).await.unwrap().unwrap();
+        assert!(hello.peer_address.starts_with("127.0.0.1:") && hello.runs.len() == 1, "{hello:?}");
+        let mut frames = recorded.into();
+        let mut messages = 0;
+        while let Some(body) = frame::take(&mut frames).unwrap() {
+            if frame::ping(&body).is_none() {
+                let (group, message, sent) = frame::message(body.clone()).unwrap();
+                let mut written = Vec::new();
+                frame::put_message(group, &message, sent, &mut written);
+                assert_eq!(written, body, "{message:?}");
+                messages += 1;
+            }
+        }
+        assert!(frames.is_empty() && messages > 100, "{messages}");
     }
 }
