@@ -21,7 +21,7 @@ jobs:
           - ci --full
           - deny --advisories
           - fuzz
-          - sim --minutes 120
+          - sim --duration 120m
           - backup
           - chaos-clients
           - chart

@@ -45,7 +45,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 Ctrl-C stops the cluster. The next `quorate up` resumes it with its data and keyspaces.")]
 pub struct Args {
     /// Number of nodes [default: 3, or as many as the data directory has]
-    #[arg(long)]
+    #[arg(long, value_name = "N")]
     nodes: Option<usize>,
     /// Client port of the first node; the others use the next free ports [default: 2379, or the next free one]
     #[arg(long)]
@@ -67,9 +67,9 @@ pub struct Args {
     /// restarts after a few seconds
     #[arg(long, conflicts_with = "ephemeral")]
     processes: bool,
-    /// A TOML file with `[[keyspace]]` declarations; see `quorate plan --help` [default: that of the last run with the
-    /// same data]
-    #[arg(long)]
+    /// A TOML file with `[[keyspace]]` declarations; see `quorate keyspace explain --help` [default: that of the last
+    /// run with the same data]
+    #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Simulate regions with these names, comma-separated. Nodes are named after their regions, and you can cut a
     /// region off while the cluster runs

@@ -45,7 +45,7 @@ pub const INTEROP_TESTS: [Trial; 33] = [
         name: "etcd-suite",
         about: "run the tests of an etcd client library against three nodes, in plain text and over TLS",
     },
-    Trial { name: "gateway-speed", about: "compare `quorate gateway` with nginx and HAProxy" },
+    Trial { name: "gateway-speed", about: "compare `quorate service gateway` with nginx and HAProxy" },
     Trial {
         name: "healing",
         about: "damage each kind of file (`disks`), leave no good copy (`stuck`), run the manual's commands on several machines (`manual`), or measure scrubbing (`scrub`)",

@@ -29,7 +29,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         all.extend(["--profile", if is_one { "release" } else { "dist" }]);
     }
     all.extend(["--", "sim"]);
-    let chosen = ["--seed", "--seeds", "--minutes", "--scenario", "--list", "--help"];
+    let chosen = ["--seed", "--seeds", "--duration", "--scenario", "--list", "--help"];
     if has("--inject-bug") && !chosen.iter().any(|flag| has(flag)) {
         all.extend(["--seeds", SMOKE_SEEDS]);
     } else if !chosen.iter().any(|flag| has(flag)) {

@@ -25,31 +25,40 @@ const BODY_LEN_MAX_BYTES: usize = 1 << 20;
   quorate chaos --seed 7 --config proxies.json
 
   quorate chaos create db --listen 127.0.0.1:5433 --upstream 127.0.0.1:5432
-  quorate chaos toxic add db --type latency --attribute latency=500
+  quorate chaos toxic create db --type latency --attribute latency=500
   quorate chaos effects
 
-  quorate chaos drop --host 10.0.0.7 --for 30s")]
+  quorate chaos drop-packets --host 10.0.0.7 --duration 30s")]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(super) struct Args {
     #[command(subcommand)]
-    command: Option<control::Command>,
+    command: Option<Command>,
     /// Address of the API. Anybody who reaches it can open ports on this machine
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8474")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8474")]
     listen: SocketAddr,
     /// JSON file with proxies, as for Toxiproxy. Each can have `toxics`
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Repeats the random choices of an earlier run [default: random]
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "N")]
     seed: Option<u64>,
     #[command(flatten)]
     log: LogArgs,
 }
 
+#[derive(clap::Subcommand, Debug)]
+enum Command {
+    #[command(flatten)]
+    Control(control::Command),
+    Experiment(super::experiment::Args),
+}
+
 impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
-        if let Some(command) = &self.command {
-            return command.run();
+        match self.command {
+            Some(Command::Control(command)) => return command.run(),
+            Some(Command::Experiment(args)) => return args.run(),
+            None => {}
         }
         self.log.start("info")?;
         serving::run(self.go())

@@ -1,4 +1,4 @@
-//! `quorate consume`: applies the messages of a topic.
+//! `quorate service consume`: applies the messages of a topic.
 
 use super::relay::{CredentialArgs, invalid};
 use quorate_command::args::duration;
@@ -27,10 +27,10 @@ use std::time::Duration;
 /// Each URL can contain a login as USER:PASSWORD@, and secrets as {env:NAME} or {file:PATH}.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate consume kafka://10.0.0.1:9092/scores --name ranks LB.ADD weekly {value.score} {value.player}
-  quorate consume redis://127.0.0.1:6379 --stream scores --name ranks LB.ADD weekly {value.score} {value.player}
-  quorate consume kafka://10.0.0.1:9092/clicks --name clicks --dead-letters bad-clicks HINCRBY clicks {key} 1
-  quorate consume kafka://10.0.0.1:9092/orders --name orders --post http://127.0.0.1:2379/v1/sagas/order
+  quorate service consume kafka://10.0.0.1:9092/scores --name ranks LB.ADD weekly {value.score} {value.player}
+  quorate service consume redis://127.0.0.1:6379 --stream scores --name ranks LB.ADD weekly {value.score} {value.player}
+  quorate service consume kafka://10.0.0.1:9092/clicks --name clicks --dead-letters bad-clicks HINCRBY clicks {key} 1
+  quorate service consume kafka://10.0.0.1:9092/orders --name orders --post http://127.0.0.1:2379/v1/sagas/order
 
 See docs/using/kafka.md for what is guaranteed.")]
 pub(super) struct Args {
@@ -48,7 +48,7 @@ pub(super) struct Args {
     #[arg(long = "type", value_name = "TYPE")]
     types: Vec<String>,
     /// The Redis server with the data and the positions, or several nodes of a cluster: redis://HOST:PORT,HOST:PORT
-    #[arg(long, value_name = "URL", default_value = "redis://127.0.0.1:6379")]
+    #[arg(long, value_name = "ADDRESS", default_value = "redis://127.0.0.1:6379")]
     #[arg(env = "QUORATE_CONSUME_TO", hide_env_values = true)]
     to: String,
     /// The Redis command for each message, with placeholders

@@ -1,4 +1,4 @@
-//! `quorate diagnose`: finds the cause of an incident in traces and metrics.
+//! `quorate analyze traces`: finds the cause of an incident in traces and metrics.
 
 mod metrics;
 
@@ -26,11 +26,11 @@ const SHOWN_MAX: usize = 5;
 /// Prometheus show which CPU, pool or queue was saturated at that time.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate diagnose traces.json
-  quorate diagnose monday.jsonl tuesday.jsonl --incident 3600..4200
-  quorate diagnose traces.json --prometheus http://127.0.0.1:9090
-  quorate diagnose --listen 127.0.0.1:4317 --scrape http://127.0.0.1:9100/metrics
-  quorate demo cascade --traces traces.jsonl && quorate diagnose traces.jsonl
+  quorate analyze traces traces.json
+  quorate analyze traces monday.jsonl tuesday.jsonl --incident 3600..4200
+  quorate analyze traces traces.json --prometheus http://127.0.0.1:9090
+  quorate analyze traces --listen 127.0.0.1:4317 --scrape http://127.0.0.1:9100/metrics
+  quorate demo cascade --traces traces.jsonl && quorate analyze traces traces.jsonl
 
 Exit codes: 0 if there is a cause, 1 if the data do not show one")]
 pub(super) struct Args {
@@ -38,10 +38,10 @@ pub(super) struct Args {
     #[arg(value_name = "FILE", required_unless_present = "listen")]
     files: Vec<PathBuf>,
     /// Receive traces at this address until you press Ctrl-C: OTLP over gRPC or HTTP, or Zipkin's JSON
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "HOST:PORT")]
     listen: Option<SocketAddr>,
     /// Receive them for this time
-    #[arg(long = "for", value_name = "TIME", value_parser = duration, requires = "listen")]
+    #[arg(long = "duration", value_name = "TIME", value_parser = duration, requires = "listen")]
     time: Option<Duration>,
     /// When the incident began and ended, in seconds after the first span [default: found by itself]
     #[arg(long, value_name = "FROM..TO", value_parser = window)]

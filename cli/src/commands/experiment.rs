@@ -1,4 +1,4 @@
-//! `quorate experiment`: chaos experiments in the format of Chaos Toolkit.
+//! `quorate chaos experiment`: chaos experiments in the format of Chaos Toolkit.
 
 mod probe;
 
@@ -17,10 +17,10 @@ use std::path::{Path, PathBuf};
 /// `quorate chaos` reached no connection, the experiment does not pass.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate experiment init                       # lists ready-made experiments
-  quorate experiment init slow-dependency > slow.yaml
-  URL=http://127.0.0.1:8080/ quorate experiment slow.yaml
-  quorate experiment slow.yaml --journal journal.json
+  quorate chaos experiment init                       # lists ready-made experiments
+  quorate chaos experiment init slow-dependency > slow.yaml
+  URL=http://127.0.0.1:8080/ quorate chaos experiment slow.yaml
+  quorate chaos experiment slow.yaml --journal journal.json
 
 See docs/using/chaos.md for an experiment that you can try now.
 
@@ -44,8 +44,8 @@ pub(super) struct Args {
 enum Command {
     /// Print a ready-made experiment for a failure that is often forgotten
     #[command(after_help = "Examples:
-  quorate experiment init
-  quorate experiment init slow-dependency > slow.yaml")]
+  quorate chaos experiment init
+  quorate chaos experiment init slow-dependency > slow.yaml")]
     Init {
         /// Which one [default: list all]
         #[arg(value_parser = TEMPLATES.map(|(name, _)| name))]
@@ -55,11 +55,11 @@ enum Command {
     ///
     /// The exit code is 1 if the page misses one of the goals.
     #[command(after_help = "Examples:
-  quorate experiment probe http://127.0.0.1:8080/ --p99 200ms --errors 1
+  quorate chaos experiment probe http://127.0.0.1:8080/ --p99 200ms --errors 1
 
 In an experiment:
   tolerance: 0
-  provider: { type: process, path: quorate, arguments: \"experiment probe http://127.0.0.1:8080/ --p99 200ms\" }")]
+  provider: { type: process, path: quorate, arguments: \"chaos experiment probe http://127.0.0.1:8080/ --p99 200ms\" }")]
     Probe(probe::Args),
 }
 

@@ -1,4 +1,4 @@
-//! `quorate gateway`: a reverse proxy with policies against cascading failures.
+//! `quorate service gateway`: a reverse proxy with policies against cascading failures.
 
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
@@ -18,10 +18,10 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// limits for each of them. Without a file, it puts the default policies in front of one service.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate gateway 127.0.0.1:9000
-  quorate gateway 10.0.0.1:9000 10.0.0.2:9000 --listen 0.0.0.0:80
-  quorate gateway --config gateway.toml
-  quorate gateway 127.0.0.1:9000 --otlp-endpoint 127.0.0.1:4317
+  quorate service gateway 127.0.0.1:9000
+  quorate service gateway 10.0.0.1:9000 10.0.0.2:9000 --listen 0.0.0.0:80
+  quorate service gateway --config gateway.toml
+  quorate service gateway 127.0.0.1:9000 --otlp-endpoint 127.0.0.1:4317
   curl 127.0.0.1:8081/v1/gateway
 
 An example of a file:
@@ -46,10 +46,10 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Address for clients
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8080", conflicts_with = "config")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080", conflicts_with = "config")]
     listen: SocketAddr,
     /// Address for the state of all policies and for metrics
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8081", conflicts_with = "config")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8081", conflicts_with = "config")]
     admin: SocketAddr,
     #[command(flatten)]
     log: LogArgs,

@@ -8,12 +8,16 @@ mod consume;
 mod diagnose;
 mod experiment;
 mod gateway;
+mod guidance;
+mod keyspace;
 mod kv;
 mod man;
-mod plan;
+
 #[cfg(test)]
 mod reference;
 mod relay;
+#[cfg(test)]
+mod rules;
 mod sim;
 mod txn;
 
@@ -21,19 +25,16 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use quorate_admin::{
-    audit, backup, bench, doctor, import, init, job, keyspace, member, recover, role, saga, snapshot, status,
-    user,
-};
+use quorate_admin::{audit, backup, bench, import, init, job, member, role, saga, snapshot, status, user};
 use quorate_command::failure::{EXIT_CODES, Failure};
 use quorate_lab::{demo, up};
 use quorate_serve::{etcd, node, sidecar, variables};
 
 /// A replicated key-value store for etcd and Redis clients
 #[derive(Parser, Debug)]
-#[command(name = "quorate", version, propagate_version = true, arg_required_else_help = true)]
+#[command(name = "quorate", version, arg_required_else_help = true)]
 #[command(after_help = EXIT_CODES)]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -48,34 +49,44 @@ enum Command {
     #[command(mut_args(variables::add), mut_args(quorate_serve::headings::place))]
     Serve(node::Args),
     Etcd(etcd::Args),
-    Plan(plan::Args),
     Status(status::Args),
-    Doctor(doctor::Args),
     Kv(kv::Args),
     Saga(saga::Args),
-    Txn(txn::Args),
-    Relay(relay::Args),
-    Consume(consume::Args),
-    Sidecar(sidecar::Args),
-    Gateway(gateway::Args),
     Chaos(chaos::Args),
-    Experiment(experiment::Args),
-    Diagnose(diagnose::Args),
     Keyspace(keyspace::Args),
     Job(job::Args),
     User(user::Args),
     Role(role::Args),
     Audit(audit::Args),
     Member(member::Args),
-    Recover(recover::Args),
     Backup(backup::Args),
     Snapshot(snapshot::Args),
-    Import(import::Args),
+    Import(import::Command),
     Bench(bench::Args),
-    Check(check::Args),
     Sim(sim::Args),
     Completions(completions::Args),
     Man(man::Args),
+    /// Run a service beside your application
+    #[command(subcommand)]
+    Service(Service),
+    /// Check a history for anomalies, or find the cause of an incident in traces
+    #[command(subcommand)]
+    Analyze(Analyze),
+}
+
+#[derive(Subcommand, Debug)]
+enum Service {
+    Relay(relay::Args),
+    Consume(consume::Args),
+    Gateway(gateway::Args),
+    Transaction(txn::Args),
+    Sidecar(sidecar::Args),
+}
+
+#[derive(Subcommand, Debug)]
+enum Analyze {
+    History(check::Args),
+    Traces(diagnose::Args),
 }
 
 impl Cli {
@@ -87,11 +98,13 @@ impl Cli {
         {
             arguments.insert(1, "etcd".into());
         }
-        Cli::try_parse_from(arguments).unwrap_or_else(|error| {
+        let matches = guidance::add(Cli::command()).try_get_matches_from(&arguments);
+        matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|mut error| {
+            guidance::suggest(&Cli::command(), &mut error);
             // These commands use the exit code 2 for something else.
-            let codes = [("check", check::BAD_INPUT), ("sim", sim::BAD_INPUT)];
+            let codes = [(&["analyze", "history"][..], check::BAD_INPUT), (&["sim"], sim::BAD_INPUT)];
             let command = std::env::args_os().nth(1).unwrap_or_default();
-            let own = codes.iter().find(|(name, _)| command == *name);
+            let own = codes.iter().find(|(path, _)| arguments.iter().skip(1).take(path.len()).eq(*path));
             if let Some((_, code)) = own.filter(|_| error.use_stderr()) {
                 drop(error.print());
                 std::process::exit(i32::from(*code));
@@ -109,39 +122,35 @@ impl Cli {
     /// Runs the selected command.
     pub(crate) fn run(self) -> Result<ExitCode, Failure> {
         let done = match self.command {
-            Command::Check(args) => return args.run(),
             Command::Sim(args) => return args.run(),
             Command::Status(args) => return args.run(),
-            Command::Doctor(args) => return args.run(),
             Command::Up(args) => args.run(),
             Command::Demo(args) => args.run(),
             Command::Init(args) => args.run(),
             Command::Serve(args) => args.run(&Cli::command()),
             Command::Etcd(args) => args.run(),
-            Command::Plan(args) => args.run(),
             Command::Kv(args) => args.run(),
             Command::Saga(args) => args.run(),
-            Command::Txn(args) => args.run(),
-            Command::Relay(args) => args.run(),
-            Command::Consume(args) => args.run(),
-            Command::Sidecar(args) => args.run(),
-            Command::Gateway(args) => args.run(),
             Command::Chaos(args) => args.run(),
-            Command::Experiment(args) => args.run(),
-            Command::Diagnose(args) => args.run(),
             Command::Keyspace(args) => args.run(),
             Command::User(args) => args.run(),
             Command::Role(args) => args.run(),
             Command::Audit(args) => args.run(),
             Command::Member(args) => args.run(),
             Command::Job(args) => args.run(),
-            Command::Recover(args) => args.run(),
             Command::Backup(args) => args.run(),
             Command::Snapshot(args) => args.run(),
             Command::Import(args) => args.run(),
             Command::Bench(args) => args.run(),
             Command::Completions(args) => args.run(),
             Command::Man(args) => args.run(),
+            Command::Analyze(Analyze::History(args)) => return args.run(),
+            Command::Analyze(Analyze::Traces(args)) => args.run(),
+            Command::Service(Service::Relay(args)) => args.run(),
+            Command::Service(Service::Consume(args)) => args.run(),
+            Command::Service(Service::Gateway(args)) => args.run(),
+            Command::Service(Service::Transaction(args)) => args.run(),
+            Command::Service(Service::Sidecar(args)) => args.run(),
         };
         done.map(|()| ExitCode::SUCCESS)
     }
@@ -168,20 +177,5 @@ mod tests {
     #[test]
     fn the_definitions_are_sound() {
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn every_command_shows_examples() {
-        fn check(command: &clap::Command, path: &str) {
-            let path = format!("{path} {}", command.get_name());
-            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-            let is_leaf = command.get_subcommands().next().is_none();
-            assert!(!is_leaf || help.contains("quorate "), "{path} shows no example");
-            command
-                .get_subcommands()
-                .filter(|sub| sub.get_name() != "help")
-                .for_each(|sub| check(sub, &path));
-        }
-        check(&Cli::command(), "");
     }
 }

@@ -231,9 +231,9 @@ fn metrics() -> String {
     for (heading, prefix) in METRIC_GROUPS {
         section(heading, rest.extract_if(.., |[name, ..]| name.starts_with(prefix)).collect());
     }
-    section("quorate relay", families(&relay_metrics::initial_text()));
-    section("quorate consume", families(&relay_metrics::initial_consumer_text()));
-    section("quorate gateway", families(&quorate_gateway::initial_metrics()));
+    section("quorate service relay", families(&relay_metrics::initial_text()));
+    section("quorate service consume", families(&relay_metrics::initial_consumer_text()));
+    section("quorate service gateway", families(&quorate_gateway::initial_metrics()));
     section("quorate chaos", families(&quorate_chaos::initial_metrics()));
     page
 }

@@ -1,11 +1,11 @@
-//! `quorate relay`: publishes the events of an outbox table.
+//! `quorate service relay`: publishes the events of an outbox table.
 
 use quorate_command::args::duration;
 use quorate_command::client_tls::ClientTlsArgs;
 use quorate_command::connection::block_on;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
-use quorate_command::output::{counted, print_columns};
+use quorate_command::output::{counted, print_columns, print_json};
 use quorate_postgres::DatabaseError;
 use quorate_relay::{
     Credentials, DeadLetter, DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, Slot, Table, Target,
@@ -15,6 +15,7 @@ use quorate_serve::metrics_page;
 use quorate_serve::relay_metrics;
 use quorate_serve::serving::{self, StopSignals};
 use quorate_serve::traces::TraceArgs;
+use serde_json::json;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -78,15 +79,15 @@ impl CredentialArgs {
 /// Each URL can contain a login as USER:PASSWORD@, and secrets as {env:NAME} or {file:PATH}.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate relay postgres://shop@db/shop --to http://mailer:8080/events --setup
-  quorate relay postgres://shop@db/shop --to 'http://mailer:8080/{aggregatetype}' --dead-letters-after 10
-  quorate relay postgres://shop@db/shop --type OrderPlaced --to 'http://n1:2379,n2:2379/v1/sagas/order?id={aggregateid}'
-  quorate relay postgres://shop@db/shop --to redis://127.0.0.1:6379 --list 'events.{aggregatetype}'
-  quorate relay postgres://shop@db/shop --to http://mailer:8080/events --slot outbox --setup
-  quorate relay postgres://shop@db/shop --to https://mailer/events --header 'Authorization: Bearer {env:TOKEN}'
-  quorate relay postgres://shop@db/shop --list-dead
-  quorate relay postgres://shop@db/shop --resend-dead='HTTP status 500'
-  quorate relay --print-sql | psql postgres://shop@db/shop
+  quorate service relay postgres://shop@db/shop --to http://mailer:8080/events --setup
+  quorate service relay postgres://shop@db/shop --to 'http://mailer:8080/{aggregatetype}' --dead-letters-after 10
+  quorate service relay postgres://shop@db/shop --type OrderPlaced --to 'http://n1:2379,n2:2379/v1/sagas/order?id={aggregateid}'
+  quorate service relay postgres://shop@db/shop --to redis://127.0.0.1:6379 --list-key 'events.{aggregatetype}'
+  quorate service relay postgres://shop@db/shop --to http://mailer:8080/events --slot outbox --setup
+  quorate service relay postgres://shop@db/shop --to https://mailer/events --header 'Authorization: Bearer {env:TOKEN}'
+  quorate service relay postgres://shop@db/shop --list-dead
+  quorate service relay postgres://shop@db/shop --resend-dead='HTTP status 500'
+  quorate service relay --print-sql | psql postgres://shop@db/shop
 
 See docs/using/outbox.md for the table, and for what receivers have to do.")]
 pub(super) struct Args {
@@ -98,7 +99,7 @@ pub(super) struct Args {
     ///
     /// It can name several hosts, with commas between them. An HTTP URL can contain {aggregatetype}, {aggregateid} and
     /// {type}.
-    #[arg(long, value_name = "URL", env = "QUORATE_RELAY_TO", hide_env_values = true)]
+    #[arg(long, value_name = "ADDRESS", env = "QUORATE_RELAY_TO", hide_env_values = true)]
     #[arg(required_unless_present_any = ["print_sql", "list_dead", "resend_dead"])]
     to: Option<String>,
     /// Publish only events of this type; can be repeated. The others stay in the table, for another relay
@@ -120,22 +121,26 @@ pub(super) struct Args {
     #[arg(long, value_name = "KEY", conflicts_with = "list")]
     stream: Option<String>,
     /// Append the events to this list of the Redis server, as JSON
-    #[arg(long, value_name = "KEY")]
+    #[arg(long = "list-key", value_name = "KEY")]
     list: Option<String>,
     /// Move an event to the table NAME_dead after it has failed this many times, or for this time, such as 10 or 1h
     /// [default: try again until it is accepted, while later events of the same aggregate wait]
     ///
     /// A number does not count attempts while the receiver is down: it cannot be reached, or fails for all events. A
     /// response with status 5xx moves no event within the first minute.
-    #[arg(long, value_name = "N|TIME", value_parser = give_up)]
+    #[arg(long, value_name = "TIME", value_parser = give_up)]
     dead_letters_after: Option<GiveUp>,
     /// List the dead letters, or only those with this text in their id, aggregate, type or reason
     #[arg(long, value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "")]
-    #[arg(conflicts_with = "resend_dead")]
+    #[arg(group = "dead")]
     list_dead: Option<String>,
     /// Put the dead letters back into the table with the events, so that the relay sends them again
     #[arg(long, value_name = "TEXT", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    #[arg(group = "dead")]
     resend_dead: Option<String>,
+    /// With --list-dead or --resend-dead: print JSON instead of text
+    #[arg(long, requires = "dead")]
+    json: bool,
     /// How many events to send at once, each of another aggregate
     #[arg(long, value_name = "N", default_value = "64", value_parser = clap::value_parser!(u16).range(1..=1024))]
     concurrency: u16,
@@ -185,11 +190,20 @@ impl Args {
         let dead = DeadLetters::open(&self.database()?, &tls, &self.table).await.map_err(failed)?;
         if let Some(text) = &self.resend_dead {
             let count = dead.resend(text).await.map_err(failed)?;
+            if self.json {
+                return Ok(print_json(&json!({ "resent": count }))?);
+            }
             println!("{} will be sent again", counted(count as usize, "event", "events"));
             return Ok(());
         }
         let text = self.list_dead.as_deref().unwrap_or_default();
         let (count, found) = dead.list(text, LISTED_MAX).await.map_err(failed)?;
+        if self.json {
+            let letters = found.iter().map(|DeadLetter { id, aggregate, kind, reason, died_at }| {
+json!({ "id": id, "aggregate": aggregate, "type": kind, "reason": reason, "since": died_at })
+});
+            return Ok(print_json(&json!({ "count": count, "dead_letters": letters.collect::<Vec<_>>() }))?);
+        }
         let row = |letter: DeadLetter| {
             let DeadLetter { id, aggregate, kind, reason, died_at } = letter;
             [died_at, id, aggregate, kind, reason.replace('\n', " ")]

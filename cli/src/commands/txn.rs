@@ -1,9 +1,9 @@
-//! `quorate txn`: transactions over several databases.
+//! `quorate service transaction`: transactions over several databases.
 
 mod print;
 
 use quorate_command::args::duration;
-use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_command::output::print_json;
@@ -18,14 +18,15 @@ use tokio_postgres::Config;
 /// Commit changes in several PostgreSQL databases together, or none of them
 ///
 /// The databases prepare the transaction, and the cluster stores the decision. If the program that commits is lost,
-/// `quorate txn sweep` finishes its transactions. The databases need the setting max_prepared_transactions.
+/// `quorate service transaction sweep` finishes its transactions. The databases need the setting
+/// max_prepared_transactions.
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
-  quorate txn run --on postgres://bank/eur 'UPDATE account SET balance = balance - 30 WHERE id = 1' \\
+  quorate service transaction run --on postgres://bank/eur 'UPDATE account SET balance = balance - 30 WHERE id = 1' \\
                   --on postgres://bank/usd 'UPDATE account SET balance = balance + 35 WHERE id = 1'
-  quorate txn list postgres://bank/eur postgres://bank/usd
-  quorate txn sweep postgres://bank/eur postgres://bank/usd
+  quorate service transaction list postgres://bank/eur postgres://bank/usd
+  quorate service transaction sweep postgres://bank/eur postgres://bank/usd
 
 See docs/using/distributed-transactions.md for use from programs, and for what is guaranteed.")]
 pub(crate) struct Args {
@@ -35,7 +36,7 @@ pub(crate) struct Args {
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: InKeyspace,
 }
 
 #[derive(clap::Args, Debug)]
@@ -55,7 +56,7 @@ struct Databases {
 enum Command {
     /// Execute SQL in several databases, as one transaction
     #[command(after_help = "Example:
-  quorate txn run --on postgres://bank/eur 'UPDATE account SET balance = balance - 30 WHERE id = 1' \\
+  quorate service transaction run --on postgres://bank/eur 'UPDATE account SET balance = balance - 30 WHERE id = 1' \\
                   --on postgres://bank/usd 'UPDATE account SET balance = balance + 35 WHERE id = 1'")]
     Run {
         /// A database, and what to execute there, without BEGIN, COMMIT and SET TRANSACTION; repeat this for each
@@ -65,15 +66,15 @@ enum Command {
     },
     /// List transactions that are prepared and not finished, and what waits for them
     #[command(after_help = "Example:
-  quorate txn list postgres://bank/eur postgres://bank/usd")]
+  quorate service transaction list postgres://bank/eur postgres://bank/usd")]
     List(Databases),
     /// Finish transactions whose coordinator was lost
     ///
     /// Run this all the time, on two machines. It commits what was decided, and aborts what has no decision after a
     /// while, but only after the cluster has recorded that.
     #[command(after_help = "Examples:
-  quorate txn sweep postgres://bank/eur postgres://bank/usd
-  quorate txn sweep --once --after 1m postgres://bank/eur postgres://bank/usd")]
+  quorate service transaction sweep postgres://bank/eur postgres://bank/usd
+  quorate service transaction sweep --once --after 1m postgres://bank/eur postgres://bank/usd")]
     Sweep {
         #[command(flatten)]
         databases: Databases,
@@ -135,7 +136,7 @@ impl Args {
             }
             Outcome::Aborted => Err(Failure::new(format!("no database has changed: {reason}"))),
             Outcome::Unknown => Err(Failure::OutcomeUnknown(format!(
-                "the cluster did not confirm the decision: {reason}; `quorate txn sweep` finishes the transaction {} \
+                "the cluster did not confirm the decision: {reason}; `quorate service transaction sweep` finishes the transaction {} \
                  in the same way in all databases",
                 ended.id
             ))),

@@ -32,13 +32,13 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
     carts.until("WAIT 2 0", "Integer(2)");
     check(&cluster, "root", "backup status", false, "no continuous backup");
     refuse_wrong_destinations(&cluster);
-    root(&cluster, &format!("backup enable {base}/bucket --key-file {base}/key --keep 30d"));
-    let shorter = format!("backup enable {base}/bucket --key-file {base}/key --keep 6m");
+    root(&cluster, &format!("backup enable {base}/bucket --encryption-key-file {base}/key --keep 30d"));
+    let shorter = format!("backup enable {base}/bucket --encryption-key-file {base}/key --keep 6m");
     check(&cluster, "root", &shorter, false, "shortens the retention from 30 days");
     check(
         &cluster,
         "root",
-        &format!("backup enable {base}/bucket --key-file {base}/key"),
+        &format!("backup enable {base}/bucket --encryption-key-file {base}/key"),
         true,
         "kept for 30 days",
     );
@@ -46,7 +46,7 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
     check(
         &cluster,
         "root",
-        &format!("backup enable {base}/bucket --key-file {base}/wrong"),
+        &format!("backup enable {base}/bucket --encryption-key-file {base}/wrong"),
         false,
         "key is wrong",
     );
@@ -75,7 +75,7 @@ fn undo_flush(cluster: &Cluster) -> String {
     // Times have milliseconds.
     std::thread::sleep(Duration::from_millis(5));
     redis.check("FLUSHALL", "OK");
-    let log = json(cluster, "backup log jobs --key b");
+    let log = json(cluster, "backup log jobs b");
     assert_eq!([&log[0]["change"], &log[1]["change"]], ["changed", "flushed"], "{log}");
     let at = log[1]["at"].as_str().unwrap().to_owned();
     check(
@@ -119,7 +119,7 @@ async fn undo_delete(cluster: &Cluster) {
     put("lock/abc", lease).await;
     put("app/leased", lease).await;
     let revision = put("app/plain", 0).await;
-    root(cluster, "kv del app/ --prefix --keyspace shop");
+    root(cluster, "kv delete app/ --prefix --yes --keyspace shop");
     let newest = put("other", 0).await;
     let log = json(cluster, "backup log shop");
     assert_eq!([&log[0]["revision"], &log[0]["deleted_keys"]], [revision + 1, 2], "{log}");
@@ -151,8 +151,9 @@ fn damage(cluster: &Cluster, shard: &Path, at: &str) {
 fn restore_without_shop(base: &str, at: &str) {
     let restore = |options: &str| {
         let node = format!("--cluster-token third --name rest --data-dir {base}/rest");
-        let line =
-            format!("backup restore-cluster {base}/bucket --at {at} --key-file {base}/key {node} {options}");
+        let line = format!(
+            "backup restore-cluster {base}/bucket --at {at} --encryption-key-file {base}/key {node} {options}"
+        );
         run(&line.split_whitespace().collect::<Vec<_>>())
     };
     assert!(!restore("").status.success());
@@ -172,8 +173,9 @@ fn restore_cluster(base: &str, at: &str) {
     };
     let node = format!("--cluster-token second --name alone --data-dir {base}/alone");
     for (key, expect) in [("wrong", "key is wrong"), ("key", "start it with")] {
-        let text =
-            said(format!("backup restore-cluster {base}/bucket --at {at} --key-file {base}/{key} {node}"));
+        let text = said(format!(
+            "backup restore-cluster {base}/bucket --at {at} --encryption-key-file {base}/{key} {node}"
+        ));
         assert!(text.contains(expect), "{text}");
     }
     let clients = free_address();
@@ -185,8 +187,9 @@ fn restore_cluster(base: &str, at: &str) {
     let mut carts = Redis::log_in_at(&redis, "shop");
     carts.until("HGET cart lamp", "2");
     carts.check("HINCRBY cart lamp 1", "Integer(3)");
-    let enable =
-        format!("backup enable {base}/bucket --key-file {base}/key --endpoints {clients} --user root:pw");
+    let enable = format!(
+        "backup enable {base}/bucket --encryption-key-file {base}/key --endpoints {clients} --user root:pw"
+    );
     let text = said(enable);
     assert!(text.contains("the backup of another cluster"), "{text}");
 }

@@ -1,4 +1,4 @@
-//! `quorate check` as scripts use it: exit codes, formats of output, limits.
+//! `quorate analyze history` as scripts use it: exit codes, formats of output, limits.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -30,7 +30,12 @@ fn file(dir: &tempfile::TempDir, name: &str, text: &str) -> PathBuf {
 fn check(arguments: &[&str], input: &str) -> Output {
     let _turn = take_turn();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.arg("check").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .args(["analyze", "history"])
+        .args(arguments)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     // A command that rejects its arguments never reads its input.
     drop(child.stdin.take().unwrap().write_all(input.as_bytes()));
@@ -52,7 +57,7 @@ fn exit_codes_tell_how_it_ended() {
     ends(&["-"], GOOD, 0, "linearizable");
     ends(&["-"], STALE, 1, "stale read");
     ends(&["-", "--level", "sequential"], STALE, 0, "holds");
-    ends(&["-", "--timeout", "0"], STALE, 2, "time limit");
+    ends(&["-", "--timeout", "0s"], STALE, 2, "time limit");
     ends(&["-", "--memory-limit", "1K"], STALE, 2, "memory limit");
     ends(&["-"], "{:type :ok", 3, "standard input:1:");
     ends(&["-"], "no history at all", 3, "format");

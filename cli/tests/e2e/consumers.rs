@@ -1,4 +1,4 @@
-//! `quorate consume` and `quorate relay` with a cluster: shards, killed nodes and sagas.
+//! `quorate service consume` and `quorate service relay` with a cluster: shards, killed nodes and sagas.
 
 use crate::cluster::{Cluster, steady};
 use crate::process::{run, start, wait_until};
@@ -42,7 +42,7 @@ fn a_leaderboard_with_shards_gets_each_score_once_through_a_split_and_a_killed_n
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&steady());
     cluster.run("keyspace create game --level linearizable --data redis --select 1 --replicas 3");
-    cluster.run("keyspace split game --to 2");
+    cluster.run("keyspace split game --shards 2");
     let mut game = connect(&cluster, 1);
     assert_eq!(send(&mut game, "LB.CREATE weekly MERGE sum"), Reply::OK);
     let mut source = connect(&cluster, 0);
@@ -51,12 +51,12 @@ fn a_leaderboard_with_shards_gets_each_score_once_through_a_split_and_a_killed_n
     // The consumer begins with the node that dies.
     let nodes = [2, 1, 0].map(|at| cluster[at].addresses.redis.clone()).join(",");
     let line = format!(
-        "consume redis://{nodes} --to redis://{nodes}/1 --stream scores --name ranks --dead-letters bad --until-end \
+        "service consume redis://{nodes} --to redis://{nodes}/1 --stream scores --name ranks --dead-letters bad --until-end \
          LB.ADD weekly {{value.score}} {{value.player}}"
     );
     let consumer = start(&line.split(' ').collect::<Vec<_>>(), &dir.path().join("log"));
     wait_until("the consumer has begun", || send(&mut game, "EXISTS bad") == Reply::Integer(1));
-    cluster.run("keyspace split game --to 3");
+    cluster.run("keyspace split game --shards 3");
     cluster[2].kill();
     assert!(consumer.wait().success());
 
@@ -113,7 +113,7 @@ fn one_relay_starts_a_saga_for_each_order() {
 
     // Nothing listens at the first address.
     let to = format!("http://{},{}/v1/sagas/order?id={{aggregateid}}", free_address(), cluster.endpoint(0));
-    let relayed = run(&["relay", &database, "--type", "Placed", "--to", &to, "--until-empty"]);
+    let relayed = run(&["service", "relay", &database, "--type", "Placed", "--to", &to, "--until-empty"]);
     assert!(relayed.status.success(), "{relayed:?}");
     assert!(web.send("GET /v1/sagas/o7", "").body.contains(r#""input":{"amount":30}"#));
     assert_eq!(web.send("GET /v1/sagas/o8", "").status, 404);
@@ -122,11 +122,13 @@ fn one_relay_starts_a_saga_for_each_order() {
     // The other event takes the way through a stream.
     let redis = format!("redis://{}", cluster[0].addresses.redis);
     assert!(
-        run(&["relay", &database, "--to", &redis, "--stream", "events", "--until-empty"]).status.success()
+        run(&["service", "relay", &database, "--to", &redis, "--stream", "events", "--until-empty"])
+            .status
+            .success()
     );
     for (kind, status) in [("Placed", 404), ("Shipped", 200)] {
         let line = format!(
-            "consume {redis} --to {redis} --stream events --name {kind} --type {kind} --until-end --post {to}"
+            "service consume {redis} --to {redis} --stream events --name {kind} --type {kind} --until-end --post {to}"
         );
         assert!(run(&line.split(' ').collect::<Vec<_>>()).status.success());
         assert_eq!(web.send("GET /v1/sagas/o8", "").status, status);

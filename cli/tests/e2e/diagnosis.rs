@@ -1,4 +1,4 @@
-//! `quorate diagnose` with traces in a file, and metrics from each kind of source.
+//! `quorate analyze traces` with traces in a file, and metrics from each kind of source.
 
 use crate::process::{free_address, run, take_turn};
 use http::StatusCode;
@@ -55,7 +55,7 @@ fn metrics_name_the_saturated_resource() {
         std::future::ready(response.map(Full::new))
     }));
     let check = |options: &[&str], exit_code, expect: &str| {
-        let output = run(&[&["diagnose", &traces], options].concat());
+        let output = run(&[&["analyze", "traces", &traces], options].concat());
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         assert!(output.status.code() == Some(exit_code) && text.contains(expect), "{options:?}: {text}");
     };
@@ -67,7 +67,7 @@ fn metrics_name_the_saturated_resource() {
     check(&["--metrics", &write("old", "process_cpu_usage 1 1000".to_owned())], 0, "only traces are used");
     check(&["--metrics", &write("page", "process_cpu_usage 1".to_owned())], 1, "line 1 has no timestamp");
     check(
-        &["--scrape", &server, "--listen", &free_address(), "--for", "100ms", "--metrics", &metrics],
+        &["--scrape", &server, "--listen", &free_address(), "--duration", "100ms", "--metrics", &metrics],
         0,
         cause,
     );

@@ -113,11 +113,11 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
             quorate_relay::OUTBOX_SQL
         );
         assert!(Command::new("psql").args([&database, "-qc", &insert]).output().unwrap().status.success());
-        succeed(format!("relay {database} --until-empty --to {to}"));
+        succeed(format!("service relay {database} --until-empty --to {to}"));
     };
     let consume = |stream: &str, name: &str, action: &str| {
         succeed(format!(
-            "consume {redis} --to {redis} --until-end --stream shop:{stream} --name shop:{name} {action}"
+            "service consume {redis} --to {redis} --until-end --stream shop:{stream} --name shop:{name} {action}"
         ));
     };
 

@@ -68,7 +68,7 @@ fn every_ready_made_experiment_runs() {
     let is_over = Arc::new(AtomicBool::new(false));
     load(clients.clone(), is_over.clone());
     let skewed = file("skewed.toml", gateway(&skewed, [&proxied, &service]));
-    let command = format!("{} gateway --config {skewed}", env!("CARGO_BIN_EXE_quorate"));
+    let command = format!("{} service gateway --config {skewed}", env!("CARGO_BIN_EXE_quorate"));
     let settings = [
         ("URL", format!("http://{clients}/")),
         ("PROXY", format!("http://{api}/proxies/web")),
@@ -82,7 +82,7 @@ fn every_ready_made_experiment_runs() {
         ("DURATION", "0.5".to_owned()),
         ("TIMEOUT", "30".to_owned()),
     ];
-    let listed = quorate().args(["experiment", "init"]).output().unwrap();
+    let listed = quorate().args(["chaos", "experiment", "init"]).output().unwrap();
     let listed = String::from_utf8(listed.stdout).unwrap();
     let names: Vec<&str> = listed.lines().filter_map(|line| line.split(' ').next()).collect();
     assert_eq!(names.len(), 9);
@@ -91,16 +91,17 @@ fn every_ready_made_experiment_runs() {
             quorate_processes::skip("faketime is not installed");
             continue;
         }
-        let text = quorate().args(["experiment", "init", name]).output().unwrap().stdout;
+        let text = quorate().args(["chaos", "experiment", "init", name]).output().unwrap().stdout;
         let path = file(name, String::from_utf8(text).unwrap());
         // After a fault, a gateway avoids the host for a while. The next fault would then meet no request.
-        let mut front = start(&["gateway", "--config", &config], &dir.path().join(format!("{name}.log")));
+        let mut front =
+            start(&["service", "gateway", "--config", &config], &dir.path().join(format!("{name}.log")));
         front.wait_for("serves clients");
         // Measured late, because the experiment also fills the space that other processes have freed since.
         let left_mb = free_mb(dir.path()) - 20;
         let current = [("PID", front.id().to_string()), ("LEFT_MB", left_mb.to_string())];
         let settings = settings.iter().cloned().chain(current);
-        let run = quorate().args(["experiment", &path]).envs(settings).output().unwrap();
+        let run = quorate().args(["chaos", "experiment", &path]).envs(settings).output().unwrap();
         let [output, error] = [run.stdout, run.stderr].map(|text| String::from_utf8(text).unwrap());
         assert!(run.status.success(), "{name}: {output}{error}");
         assert!(front.terminate().success());

@@ -129,11 +129,7 @@ fn a_file_with_pending_entries_is_loaded_into_another_server() {
     let pending = send_request(&mut other, "XPENDING s g");
     send_request(&mut other, "DEL s");
     let file = dir.path().join("other.rdb");
-    assert!(
-        run(&["snapshot", "load", file.to_str().unwrap(), "--to", &server.address().to_string()])
-            .status
-            .success()
-    );
+    assert!(run(&["import", file.to_str().unwrap(), "--to", &server.address().to_string()]).status.success());
     assert_eq!(send_request(&mut other, "XPENDING s g"), pending);
 }
 
@@ -179,7 +175,8 @@ fn a_cluster_is_imported_into_shards() {
     send_request(&mut second, "SET {a}count 1 PXAT 4102444800000");
     let (_cluster, address, mut ours) = start_sharded();
     let url = format!("redis://{}", server.address());
-    let arguments = ["import", &url, "--to", &address, "--keyspace", "carts", "--follow", "--replace"];
+    let arguments =
+        ["import", &url, "--to", &address, "--keyspace", "carts", "--follow", "--replace", "--yes"];
     let mut import = start(&arguments, &dir.path().join("import.log"));
     import.wait_for("caught up");
     for _ in 0..50 {
@@ -272,7 +269,7 @@ fn current_servers_are_imported_into_shards() {
 fn types_that_quorate_lacks_are_named_before_anything_is_written() {
     let (_cluster, address, mut ours) = start_sharded();
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../store/data/redis-data/fixtures/dumps/redis-8.8.rdb");
-    let refused = run(&["snapshot", "load", file, "--to", &address, "--keyspace", "carts"]);
+    let refused = run(&["import", file, "--to", &address, "--keyspace", "carts"]);
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && said.contains("2 keys: 1 array, 1 vector set"), "{said}");
     assert_eq!(send_request(&mut ours, "DBSIZE"), Reply::Integer(0));

@@ -198,7 +198,7 @@ async fn a_conversion_outlives_the_node_of_its_controller() {
 #[test]
 fn a_canceled_replacement_removes_the_new_member() {
     let cluster = Cluster::start(&steady());
-    let (mut command, id) = start_job(&cluster, "member replace n3 http://127.0.0.1:1");
+    let (mut command, id) = start_job(&cluster, "member replace n3 http://127.0.0.1:1 --yes");
     assert_eq!(check(&cluster, "member list", 0, "127.0.0.1:1").lines().count(), NODES + 2);
     check(&cluster, &format!("job cancel {id}"), 0, "canceled");
     assert_eq!(command.wait().unwrap().code(), Some(1));
@@ -209,7 +209,7 @@ fn a_canceled_replacement_removes_the_new_member() {
 fn a_database_number_never_hides_the_keys_of_a_dropped_keyspace() {
     let cluster = Cluster::start(&steady().nodes(1));
     assert_eq!(Redis::open(&cluster, 0, 3).send("SET kept 1"), Reply::OK);
-    check(&cluster, "keyspace drop redis --yes", 0, "");
+    check(&cluster, "keyspace delete redis --yes", 0, "");
     check(
         &cluster,
         "keyspace create carts --level causal --data redis --select 3",
@@ -217,7 +217,7 @@ fn a_database_number_never_hides_the_keys_of_a_dropped_keyspace() {
         "the dropped keyspace",
     );
     check(&cluster, "keyspace create carts --level causal --data redis --select 4", 0, "created");
-    check(&cluster, "keyspace undrop redis", 0, "");
+    check(&cluster, "keyspace undelete redis", 0, "");
     assert_eq!(Redis::open(&cluster, 0, 3).send("GET kept"), Reply::Bulk("1".into()));
 }
 

@@ -11,7 +11,14 @@ use std::process::Stdio;
 /// Runs `quorate keyspace …` with this input, and checks how it ends. Returns what it has printed.
 fn answered(cluster: &Cluster, line: &str, input: &str, code: i32, expect: &str) -> String {
     let mut command = quorate();
-    command.arg("keyspace").args(line.split(' ')).args(["--endpoints", &cluster.endpoints()]);
+    let arguments = format!("keyspace {line} --endpoints {}", cluster.endpoints());
+    if input.is_empty() {
+        command.args(arguments.split(' '));
+    } else {
+        // Only a terminal can answer.
+        command = std::process::Command::new("script");
+        command.args(["-qec", &format!("'{}' {arguments}", env!("CARGO_BIN_EXE_quorate")), "/dev/null"]);
+    }
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
@@ -102,7 +109,7 @@ fn refusals_change_nothing(cluster: &Cluster) {
         ("alter missing --level sequential", "there is no keyspace"),
         ("drop default --yes", "cannot be dropped"),
         ("drop team", "not confirmed"),
-        ("undrop missing", "no dropped keyspace"),
+        ("undelete missing", "no dropped keyspace"),
     ] {
         check(cluster, line, 1, reason);
     }
@@ -145,11 +152,11 @@ fn drop_and_undrop(cluster: &Cluster) {
     check(cluster, "list", 0, "dropped, purged in 24 h");
     (0..NODES).for_each(|at| expect(cluster, at, 5, "GET first", "Error"));
     assert!((0..NODES).all(has_tables));
-    check(cluster, "undrop team", 0, "serves clients again");
+    check(cluster, "undelete team", 0, "serves clients again");
     (0..NODES).for_each(|at| expect(cluster, at, 5, "GET first", "one"));
     check(cluster, "drop team --keep 0s --yes", 0, "the nodes delete its data");
     wait_until("the tables are deleted", || !(0..NODES).any(has_tables));
-    check(cluster, "undrop team", 1, "no dropped keyspace");
+    check(cluster, "undelete team", 1, "no dropped keyspace");
 }
 
 #[test]
@@ -162,18 +169,18 @@ fn a_keyspace_with_data_gets_replicas_and_splits() {
     }
     check(cluster, "split default", 1, "only linearizable keyspaces with Redis data");
     check(cluster, "split redis", 1, "--replicas 3");
-    check(cluster, "alter redis --replicas 3", 1, "leaderboard \"half{\" in database 2");
+    check(cluster, "alter redis --replicas 3 --yes", 1, "leaderboard \"half{\" in database 2");
     expect(cluster, 0, 2, "RENAME half{ whole", "OK");
     expect(cluster, 0, 2, "LB.ADD plain 5 ann", "5");
-    check(cluster, "alter redis --replicas 3 --split-bytes 1kb", 1, "at least");
-    check(cluster, "alter redis --replicas 3", 0, "16 MiB");
+    check(cluster, "alter redis --replicas 3 --yes --split-bytes 1kb", 1, "at least");
+    check(cluster, "alter redis --replicas 3 --yes", 0, "16 MiB");
     check(cluster, "split redis", 0, "split shard 0 into 0 and 128");
     check(cluster, "split redis --shard 1", 1, "has no shard 1");
     check(cluster, "split redis --shard 128", 0, "has 3 shards");
     expect(cluster, 0, 2, "RENAME plain other", "OK");
     expect(cluster, 0, 2, "LB.TOP other 1", "ann");
     for _ in 0..2 {
-        check(cluster, "split redis --to 5", 0, "has 5 shards");
+        check(cluster, "split redis --shards 5", 0, "has 5 shards");
     }
     check(cluster, "show redis", 0, "0, 32, 64, 128, 192");
     let keys: Vec<String> = (0..100).map(|key| format!("key{key}")).collect();
@@ -195,13 +202,31 @@ fn a_keyspace_with_data_gets_replicas_and_splits() {
     );
     expect(cluster, 0, 5, "SETRANGE large 2500000 x", "Integer");
     let is_reported = || {
-        let status =
-            quorate().args(["doctor", "--json", "--endpoints", &cluster.endpoints()]).output().unwrap();
+        let status = quorate()
+            .args(["status", "--check", "--json", "--endpoints", &cluster.endpoints()])
+            .output()
+            .unwrap();
         String::from_utf8_lossy(&status.stdout).contains("shard-too-large")
     };
     wait_until("the shard is too large", is_reported);
     check(cluster, "split cache", 1, "of keyspace \"cache\" to at least");
-    check(cluster, "alter cache --maxmemory 16mb", 0, "altered");
+    check(cluster, "alter cache --maxmemory 16mb --yes", 0, "altered");
     check(cluster, "split cache", 0, "has 2 shards");
     expect(cluster, 0, 5, "SET large x", "OK");
+}
+
+#[test]
+fn the_limit_of_whole_values_is_the_same_before_and_after_a_split() {
+    let cluster = Cluster::start(&crate::cluster::steady().nodes(1).users("pw"));
+    cluster.run("keyspace alter redis --replicas 3 --yes");
+    let mut redis = crate::teams::Redis::log_in(&cluster, 0, "root");
+    // The keys a and b are in different halves.
+    for _ in 0..2 {
+        for (len_bytes, expect) in [(15 << 20, "OK"), (17 << 20, "too large")] {
+            redis.check("DEL a b", "Integer");
+            redis.check(&format!("SETRANGE a {len_bytes} x"), "Integer");
+            redis.check("RENAME a b", expect);
+        }
+        cluster.run("keyspace split redis");
+    }
 }

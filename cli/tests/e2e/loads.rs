@@ -138,7 +138,7 @@ fn an_undo_of_some_redis_keys_keeps_the_others_and_can_be_undone() {
     );
     check(&format!("--at {before} --in-place"), json!([1, 1, 1]), "new - new new new -");
     check(&format!("--at {at} --in-place --missing"), json!([2, 0, 0]), "new old new new new old");
-    quorate("keyspace drop carts --yes");
+    quorate("keyspace delete carts --yes");
     check(&format!("--at {at} --as carts"), json!([null, null, null]), "old old - old old old");
     assert_eq!(send_request(&mut redis, "PEXPIRETIME a2"), Reply::Integer(4_102_444_800_000));
 }
@@ -162,10 +162,10 @@ fn an_undo_is_refused_if_its_keys_would_not_fit_or_be_out_of_reach() {
     send_request(&mut redis, &format!("SET old {}", "x".repeat(1_500_000)));
     let undo = format!("backup restore carts --at {} --in-place --yes", backed_up(&cluster, dir.path()));
     send_request(&mut redis, "RENAME old new");
-    assert!(quorate(&format!("{undo} --missing")).unwrap_err().contains("raise its maxmemory"));
+    assert!(quorate(&format!("{undo} --missing")).unwrap_err().contains("raise its quota_bytes"));
     assert_eq!(send_request(&mut redis, "KEYS *"), Reply::Array(vec![Reply::text("new")]));
 
-    quorate("keyspace drop carts --yes").unwrap();
+    quorate("keyspace delete carts --yes").unwrap();
     quorate(&format!("{create} 3")).unwrap();
     assert!(quorate(&undo).unwrap_err().contains("keys in database 2"));
 }
@@ -301,8 +301,8 @@ async fn each_source_finds_a_key_that_was_dropped_doubled_or_misplaced() {
     for line in [
         format!("backup restore redis --from {base}/bucket --as redis-copy"),
         format!("backup restore default --from {base}/bucket --as default-copy"),
-        format!("snapshot load {base}/source.rdb --to {to} --replace"),
-        format!("import redis://{} --to {to} --replace", server.address()),
+        format!("import {base}/source.rdb --to {to} --replace --yes"),
+        format!("import redis://{} --to {to} --replace --yes", server.address()),
         format!("import etcd://{} --keyspace moved", cluster[0].addresses.client),
     ] {
         for fault in [Fault::Drop, Fault::Double, Fault::Misplace] {

@@ -51,12 +51,12 @@ impl Growing {
     /// Removes a member, whose process then shuts down cleanly by itself.
     fn shrink(&mut self, at: usize) {
         let name = &self.nodes[at].name.clone();
-        self.member(&["remove", name], true, "removed member");
+        self.member(&["remove", "--yes", name], true, "removed member");
         assert!(
             self.nodes[at].wait().success(),
             "{name} shuts down cleanly once it learns that it was removed"
         );
-        self.member(&["remove", name], true, "was already removed");
+        self.member(&["remove", "--yes", name], true, "was already removed");
     }
 
     /// Replaces a member with n6. The first command ends early, and its job waits for the consent of the second one.
@@ -66,17 +66,18 @@ impl Growing {
         let new = format!("http://{peer}");
         let same = format!("https://{peer}/");
         let taken = format!("https://{}", self.nodes[self.running()[0]].addresses.peer);
-        self.member(&["replace", dead, &taken], false, "is already a member");
+        self.member(&["replace", "--yes", dead, &taken], false, "is already a member");
         self.member(&["add", &taken], false, "is already a member");
-        self.member(&["remove", "n7"], false, "no member has the name");
-        let line = format!("member replace {dead} {new} --wait 1ms --endpoints {endpoints} --timeout 20s");
+        self.member(&["remove", "--yes", "n7"], false, "no member has the name");
+        let line =
+            format!("member replace {dead} {new} --yes --wait 1ms --endpoints {endpoints} --timeout 20s");
         let interrupted = std::thread::spawn(move || run(&line.split(' ').collect::<Vec<_>>()));
         // It may be started before it is added: then it waits until it is a member.
         self.nodes.last_mut().unwrap().start();
         assert!(!interrupted.join().unwrap().status.success());
         self.wait_until_newest_votes().await;
-        self.member(&["replace", dead, &same, "--accept-lost-data"], true, "replaced member");
-        self.member(&["replace", dead, &same], true, "was already replaced");
+        self.member(&["replace", "--yes", dead, &same, "--accept-lost-data"], true, "replaced member");
+        self.member(&["replace", "--yes", dead, &same], true, "was already replaced");
         self.member(&["promote", "n6"], true, "already a voting member");
     }
 
@@ -220,7 +221,8 @@ async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
         });
     }
     let endpoints = cluster.nodes.started_endpoints();
-    let refused = || run(&["member", "remove", &cluster.nodes[running[1]].name, "--endpoints", &endpoints]);
+    let refused =
+        || run(&["member", "remove", "--yes", &cluster.nodes[running[1]].name, "--endpoints", &endpoints]);
     let deadline = Instant::now() + TIMEOUT;
     let message = loop {
         let output = refused();

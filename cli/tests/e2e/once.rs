@@ -129,7 +129,7 @@ async fn a_delete_whose_response_was_not_kept_is_not_reported_as_rejected() {
     let cluster = Cluster::start(&steady().nodes(1));
     let client = cluster.client(&[0], TIMEOUT);
     client.put("k", "x".repeat(300_000)).await.unwrap();
-    let output = run_and_lose(&cluster, "kv del k --prev", WRITE_DONE).await;
+    let output = run_and_lose(&cluster, "kv delete k --prev", WRITE_DONE).await;
     assert_eq!(client.get("k").await.unwrap(), None);
     assert_eq!(output.status.code(), Some(4), "{output:?}");
 }

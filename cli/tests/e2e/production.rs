@@ -1,4 +1,4 @@
-//! The files of `quorate init` start a cluster, and `quorate doctor` finds what is wrong with it.
+//! The files of `quorate init` start a cluster, and `quorate status --check` finds what is wrong with it.
 
 use crate::cluster::Cluster;
 use crate::process::{free_address, run, take_turn, wait_until};
@@ -41,7 +41,7 @@ fn a_cluster_from_written_files_is_examined() {
     assert!(put(&connection).status.success(), "{:?}", put(&connection));
 
     let problems = |exit_code| {
-        let output = run(&[&["doctor", "--json"], &connection[..]].concat());
+        let output = run(&[&["status", "--check", "--json"], &connection[..]].concat());
         assert_eq!(output.status.code(), Some(exit_code), "{output:?}");
         let mut report: Value = serde_json::from_slice(&output.stdout).unwrap();
         let findings: Vec<Finding> = serde_json::from_value(report["findings"].take()).unwrap();
@@ -53,7 +53,7 @@ fn a_cluster_from_written_files_is_examined() {
     cluster[2].kill();
     // For the first seconds, a silent node is only a note.
     wait_until("the doctor finds a problem", || {
-        !run(&[&["doctor"], &connection[..]].concat()).status.success()
+        !run(&[&["status", "--check"], &connection[..]].concat()).status.success()
     });
     let found = problems(1);
     assert!(found.contains("n3 ") && found.contains(" not respond") && !found.contains("n3 runs"), "{found}");

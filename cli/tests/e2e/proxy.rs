@@ -1,4 +1,4 @@
-//! `quorate gateway` and Envoy's service, with a cluster that has TLS and users.
+//! `quorate service gateway` and Envoy's service, with a cluster that has TLS and users.
 
 use crate::cluster::{Cluster, secured};
 use crate::events::{TRACEPARENT, receiver, spans};
@@ -118,7 +118,7 @@ fn the_gateway_limits_requests_repeats_responses_and_exports_spans() {
     std::fs::write(&file, config).unwrap();
     std::fs::write(&password, "secret\n").unwrap();
     let (collector, exports) = runtime.block_on(receiver());
-    let arguments = ["gateway", "--config", file.to_str().unwrap(), "--otlp-endpoint", &collector];
+    let arguments = ["service", "gateway", "--config", file.to_str().unwrap(), "--otlp-endpoint", &collector];
     let mut gateway = start(&arguments, &dir.path().join("gateway.log"));
     gateway.wait_for("serves clients");
 

@@ -86,7 +86,7 @@ fn redis_data_comes_and_goes_by_files() {
 
     let theirs = file("theirs.rdb");
     let load = |more: &[&str]| {
-        let arguments = [&["snapshot", "load", &theirs, "--to", &redis_clients], more].concat();
+        let arguments = [&["import", &theirs, "--to", &redis_clients], more].concat();
         run(&arguments)
     };
     let loaded = load(&[]);
@@ -94,7 +94,7 @@ fn redis_data_comes_and_goes_by_files() {
     assert!(said(&loaded).contains("16 keys") && said(&loaded).contains("2 streams"), "{}", said(&loaded));
     let again = load(&[]);
     assert!(!again.status.success() && said(&again).contains("--replace"), "{}", said(&again));
-    assert!(load(&["--replace"]).status.success());
+    assert!(load(&["--replace", "--yes"]).status.success());
 
     let ours = file("ours.rdb");
     let save = ["snapshot", "save", &ours, "--endpoints", &clients, "--keyspace", "redis"];
@@ -103,7 +103,7 @@ fn redis_data_comes_and_goes_by_files() {
     let status = run(&["snapshot", "status", &ours]);
     assert!(said(&status).contains("database 0: 11 keys"), "{}", said(&status));
     let restored = run(&["snapshot", "restore", &ours, "--cluster-token", "t"]);
-    assert!(said(&restored).contains("quorate snapshot load"), "{}", said(&restored));
+    assert!(said(&restored).contains("quorate import"), "{}", said(&restored));
 
     let (_redis, mut back) = redis(dir.path(), "ours.rdb").unwrap();
     assert_eq!(send_request(&mut back, "DEBUG DIGEST"), digest);
@@ -115,7 +115,7 @@ fn redis_data_comes_and_goes_by_files() {
     send_request(&mut ours_live, "LB.ADD game 5 ann 7 bob");
     let rank = send_request(&mut ours_live, "LB.RANK game ann");
     assert!(run(&save).status.success());
-    let loaded = run(&["snapshot", "load", &ours, "--to", &redis_clients, "--replace"]);
+    let loaded = run(&["import", &ours, "--to", &redis_clients, "--replace", "--yes"]);
     assert!(loaded.status.success(), "{}", said(&loaded));
     assert_eq!(send_request(&mut ours_live, "LB.RANK game ann"), rank);
 }
@@ -167,7 +167,7 @@ fn a_backup_of_many_shards_shows_one_moment_while_clients_write() {
             saving.join().unwrap()
         });
         assert!(saved.status.success(), "{}", said(&saved));
-        let loaded = run(&["snapshot", "load", &file, "--to", &new_address, "--replace"]);
+        let loaded = run(&["import", &file, "--to", &new_address, "--replace", "--yes"]);
         assert!(loaded.status.success(), "{}", said(&loaded));
         let [first, a, b, c] =
             ["first", "a", "b", "c"].map(|key| send_request(&mut new, &format!("INCRBY {key} 0")));
@@ -193,7 +193,7 @@ fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
     let saved = run(&["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"]);
     assert!(saved.status.success(), "{}", said(&saved));
     let (_new, _, address) = start_carts("new", "'causal'");
-    let loaded = run(&["snapshot", "load", &file, "--to", &address]);
+    let loaded = run(&["import", &file, "--to", &address]);
     assert!(loaded.status.success(), "{}", said(&loaded));
     let mut new = open(&address);
     for line in ["SMEMBERS cart", "GET visits", "ZSCORE top ann", "DBSIZE"] {
@@ -215,7 +215,7 @@ fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
         run(&["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"]).status.success()
     );
     let (_new, _, address) = start_carts("new", "'causal'");
-    let refused = said(&run(&["snapshot", "load", &file, "--to", &address]));
+    let refused = said(&run(&["import", &file, "--to", &address]));
     let parts =
         ["nothing was written", "2 keys, such as", "1 key, such as s: a stream", "1 key, such as h: fields"];
     assert!(parts.iter().all(|part| refused.contains(part)), "{refused}");

@@ -48,7 +48,7 @@ fn the_shards_of_a_dead_node_are_copied_and_come_back() {
         wait_for_replicas(&cluster, level, &dead);
         (0..32).for_each(|key| expect(&cluster, 1, database, &format!("GET {key}"), "kept"));
     }
-    check(&cluster, "doctor", 1, "quorate member remove n4");
+    check(&cluster, "status --check", 1, "quorate member remove n4");
     cluster.start_all();
     for (level, _) in keyspaces {
         wait_until("n4 has shards again", || {
@@ -80,7 +80,7 @@ fn shards_continue_from_a_stale_copy_or_empty() {
         KEYS.map(|key| expect(cluster, client, 1, &format!("SET {key} {value}"), "OK"))
     };
     set_all(&cluster, "old");
-    let recover = format!("recover {}", lost.join(" "));
+    let recover = format!("member recover {}", lost.join(" "));
     check(&cluster, &recover, 1, "responds, so it is not lost");
     wait_until("the copies are complete", || {
         let statuses =
@@ -100,7 +100,7 @@ fn shards_continue_from_a_stale_copy_or_empty() {
     let (file, _) = partial_backup(&cluster, at(&stale[0]), "linearizable", "all keys in the shards");
     assert_eq!(count(&file, "new"), placed.iter().filter(|shard| left(shard, lost).len() > 1).count());
 
-    check(&cluster, &format!("recover {}", lost[0]), 1, "may have newer data");
+    check(&cluster, &format!("member recover {}", lost[0]), 1, "may have newer data");
     check(&cluster, &format!("{recover} --dry-run"), 0, &format!("writes that had not reached {}", stale[0]));
     check(&cluster, &recover, 1, "not confirmed");
     check(&cluster, &format!("{recover} --yes"), 1, "All other shards work");
@@ -141,9 +141,9 @@ fn count(file: &[u8], value: &str) -> usize {
 #[test]
 fn the_last_of_three_nodes_saves_its_replicas() {
     let mut cluster = Cluster::start(&launcher());
-    check(&cluster, "keyspace alter redis --replicas 3", 0, "altered");
+    check(&cluster, "keyspace alter redis --replicas 3 --yes", 0, "altered");
     KEYS.iter().for_each(|key| expect(&cluster, 2, 0, &format!("SET {key} survivor"), "OK"));
-    check(&cluster, "keyspace split redis --to 4", 0, "has 4 shards");
+    check(&cluster, "keyspace split redis --shards 4", 0, "has 4 shards");
     check(
         &cluster,
         "keyspace create whole --level linearizable --data redis --select 5 --replicas 3",
@@ -183,7 +183,7 @@ fn the_last_of_three_nodes_saves_its_replicas() {
     assert!(count(&file, "survivor") == KEYS.len() && !note.contains("all keys"), "{note}");
     assert!(note.contains("of keyspace default"), "{note}");
     check(&cluster, &format!("snapshot save {}", dir.path().join("keys").display()), 1, "keys.partial lacks");
-    check(&cluster, "recover n1 n2 --dry-run", 3, "recover-from-a-lost-majority");
+    check(&cluster, "member recover n1 n2 --dry-run", 3, "recover-from-a-lost-majority");
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
             .all(|all| all.iter().any(|shard| pair.iter().all(|at| shard.replicas.contains(&name(*at)))))
     };
     let pair = (0..5).flat_map(|node| (0..node).map(move |other| [node, other])).find(share).unwrap();
-    let remove = format!("member remove {}", name(pair[0]));
+    let remove = format!("member remove {} --yes", name(pair[0]));
     expect(
         &cluster,
         (0..5).find(|at| !pair.contains(at)).unwrap(),
@@ -224,7 +224,7 @@ fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
         check(&cluster, &save(level), 1, ".partial lacks perhaps the newest writes");
     }
     for level in ["linearizable", "eventual", "causal"] {
-        check(&cluster, &format!("keyspace drop {level} --yes"), 0, "");
+        check(&cluster, &format!("keyspace delete {level} --yes"), 0, "");
     }
     check(&cluster, &remove, 1, "the dropped keyspace \"linearizable\"");
     check(&cluster, &remove, 1, "the dropped keyspace \"eventual\"");
@@ -239,6 +239,7 @@ fn only_root_can_recover() {
         [("ada:a-long-password", "permission denied"), (&format!("root:{ROOT_PASSWORD}"), "n1 responds")]
     {
         let output = run(&[
+            "member",
             "recover",
             "n1",
             "--endpoints",

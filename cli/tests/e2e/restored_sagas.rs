@@ -34,7 +34,7 @@ fn restored_sagas_wait_for_an_operator() {
     new.start_all();
 
     wait_until("health reports the saga", || {
-        let doctor = run(&["doctor", "--json", "--endpoints", new.endpoint(0)]);
+        let doctor = run(&["status", "--check", "--json", "--endpoints", new.endpoint(0)]);
         String::from_utf8_lossy(&doctor.stdout).contains("A restore has parked 1 saga")
     });
     assert!(new.run("saga list --because restored").contains("a1"));

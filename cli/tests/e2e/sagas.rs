@@ -63,7 +63,7 @@ fn start_cluster(dir: &Path, service: &str, collector: &str) -> Cluster {
         "role grant shop write --prefix sagas/rights/start/order",
         "role grant shop read --prefix sagas/rights/read/order",
         "user add shop:p@ss --role shop",
-        &format!("saga define {}", dir.join("order.toml").display()),
+        &format!("saga definition apply {}", dir.join("order.toml").display()),
     ] {
         cluster.run(line);
     }
@@ -101,7 +101,7 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
     )
     .unwrap();
     let mut gateway = start(
-        &["gateway", "--config", config.to_str().unwrap(), "--otlp-endpoint", &collector],
+        &["service", "gateway", "--config", config.to_str().unwrap(), "--otlp-endpoint", &collector],
         &dir.join("gateway"),
     );
     gateway.wait_for("serves clients");
@@ -146,14 +146,14 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
         assert!(Process::start(&mut command, &dir.join("commands")).wait().success(), "{line}");
     };
     let redis = format!("rediss://shop:p%40ss@{}", cluster[0].addresses.redis);
-    succeed(format!("relay {database} --until-empty --to {redis} --stream shop:payments"));
+    succeed(format!("service relay {database} --until-empty --to {redis} --stream shop:payments"));
     let (status, record) = send(order("&wait=50"), input.clone());
     assert!(
         status == 200 && record.contains(r#""status":"completed""#) && record.contains(&input),
         "{record}"
     );
     succeed(format!(
-        "consume {redis} --to {redis} --until-end --stream shop:mails --name shop:mail --post http://{mailer}/{{value.payload.paid}}"
+        "service consume {redis} --to {redis} --until-end --stream shop:mails --name shop:mail --post http://{mailer}/{{value.payload.paid}}"
     ));
     let mail = mails.try_recv().unwrap();
     assert_eq!((mail.uri().path(), charges.try_iter().count()), (&*format!("/{AMOUNT}"), 0));

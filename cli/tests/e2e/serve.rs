@@ -47,7 +47,7 @@ fn flags_override_variables_and_variables_override_the_file() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let endpoint = free_address();
-    fs::write(dir.path().join("node.toml"), "name = 'file'\nlisten-client = 'file'\ndata = 'of-file'")
+    fs::write(dir.path().join("node.toml"), "name = 'file'\nlisten-client = 'file'\ndata-dir = 'of-file'")
         .unwrap();
     let mut command = quorate();
     command.current_dir(&dir).env_remove("QUORATE_LOG").args(["serve", "--name", "flag"]).envs([

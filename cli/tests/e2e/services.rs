@@ -63,7 +63,7 @@ impl<'a> Team<'a> {
         source.check(&format!("XADD {name} * text {message}"), "Bulk");
         self.redis().until("DEL applied", "Integer");
         let line = format!(
-            "consume redis://root:pw@{address} --stream {name} --to redis://{name}:pw@{address} --name c --until-end \
+            "service consume redis://root:pw@{address} --stream {name} --to redis://{name}:pw@{address} --name c --until-end \
              RPUSH applied {{value.text}}"
         );
         let output = run(&line.split(' ').collect::<Vec<_>>());
@@ -176,7 +176,7 @@ fn each_service_keeps_its_state_through_each_event() {
     shop.check_row("another team uses the same names", "same");
 
     shop.begin("split");
-    root(&cluster, "keyspace split shop-data --to 4");
+    root(&cluster, "keyspace split shop-data --shards 4");
     shop.check_row("a split", "split");
 
     shop.begin("flush");
@@ -197,7 +197,7 @@ fn each_service_keeps_its_state_through_each_event() {
     let cluster = restore(&backup);
     let shop = Team::log_in(&cluster, "shop");
     wait_until("health names the keyspace", || {
-        let doctor = run(&["doctor", "--user", "root:pw", "--endpoints", cluster.endpoint(0)]);
+        let doctor = run(&["status", "--check", "--user", "root:pw", "--endpoints", cluster.endpoint(0)]);
         String::from_utf8_lossy(&doctor.stdout).contains("--needs-operator --keyspace shop")
     });
     check(&cluster, "root", "saga list --keyspace shop --because restored", true, "restore");
@@ -230,12 +230,12 @@ fn a_copy_in_the_place_of_a_home_parks_its_sagas_and_so_does_the_return_of_the_o
     let shown: Value = serde_json::from_str(&root(&cluster, "keyspace show shop --json")).unwrap();
 
     root(&cluster, "keyspace copy shop copy");
-    root(&cluster, "keyspace drop shop --yes");
+    root(&cluster, "keyspace delete shop --yes");
     root(&cluster, "keyspace copy copy shop --keep-rights");
     wait_until("the copy of the saga is parked", is_parked);
-    root(&cluster, "saga cancel a --reason test --keyspace shop");
+    root(&cluster, "saga cancel a --yes --reason test --keyspace shop");
 
-    root(&cluster, "keyspace drop shop --yes");
-    root(&cluster, &format!("keyspace undrop shop --id {}", shown["id"]));
+    root(&cluster, "keyspace delete shop --yes");
+    root(&cluster, &format!("keyspace undelete shop --id {}", shown["id"]));
     wait_until("the original is parked", is_parked);
 }

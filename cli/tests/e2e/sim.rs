@@ -51,7 +51,7 @@ fn exit_codes_tell_how_it_ended() {
     };
     ends(&[&CALM[..], &["--seed", "1"]].concat(), 0, "passed: all guarantees held");
     ends(&[&CALM[..], &["--seeds", "3..5"]].concat(), 0, "2 seeds, 3..5");
-    ends(&[&CALM[..], &["--minutes", "0"]].concat(), 0, "0 seeds");
+    ends(&[&CALM[..], &["--duration", "0s"]].concat(), 0, "0 seeds");
     ends(&["--list"], 0, "vote-twice");
     ends(&["--lesson", "commit-wait", "--seed", "7"], 0, "0 of 1 seeds violate");
     ends(&["--lesson", "commit-wait", "--nodes", "5"], 3, "cannot be used with");

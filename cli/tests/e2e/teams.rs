@@ -96,7 +96,7 @@ async fn teams_share_a_cluster() {
 fn owners_and_readers(cluster: &Cluster) {
     check(cluster, "shop", "kv put public/a secret-value", true, "");
     check(cluster, "shop", "kv put private 1", true, "");
-    check(cluster, "shop", "kv del private", true, "");
+    check(cluster, "shop", "kv delete private", true, "");
     check(cluster, "shop", "kv put a 1 --keyspace default", false, "permission denied");
     assert_eq!(check(cluster, "shop", "keyspace list", true, "carts").lines().count(), 3);
     let dir = tempfile::tempdir().unwrap();
@@ -182,13 +182,13 @@ fn quotas(cluster: &Cluster) {
     check(cluster, "root", convert, true, "causal -> linearizable");
     root(cluster, "keyspace alter small --unset quota-requests-per-s");
     Redis::log_in(cluster, 0, "small").until(&append, "The keyspace has a quota of 65536 bytes");
-    root(cluster, "keyspace drop small --yes --keep 0s");
+    root(cluster, "keyspace delete small --yes --keep 0s");
     let again = "keyspace create small --level linearizable";
     check(cluster, "root", again, false, "user small, role small");
     root(cluster, &format!("{again} --keep-rights"));
     root(cluster, "kv put k v --keyspace small");
-    check(cluster, "root", "kv compact 9000000000000000000 --keyspace small", false, "future revision");
-    root(cluster, "user delete small");
+    check(cluster, "root", "kv compact 9000000000000000000 --yes --keyspace small", false, "future revision");
+    root(cluster, "user delete small --yes");
     assert!(!root(cluster, "role list").contains("small"));
 }
 
@@ -299,7 +299,7 @@ async fn copy_etcd_keys(cluster: &Cluster) {
     let before = all().await.unwrap();
     check(cluster, "root", "keyspace copy shop shop-new", true, "1 left behind");
     check(cluster, "root", "keyspace copy shop shop-new", false, "choose another name");
-    root(cluster, "keyspace drop shop --yes");
+    root(cluster, "keyspace delete shop --yes");
     root(cluster, "keyspace copy shop-new shop --keep-rights");
     let after = all().await.unwrap();
     assert!(after.kvs.iter().eq(before.kvs.iter().filter(|pair| pair.lease == 0)));
@@ -313,7 +313,7 @@ fn audit(cluster: &Cluster) {
     check(cluster, "shop", "audit", false, "permission denied");
     root(cluster, "keyspace create grows --level linearizable --data redis --replicas 3");
     root(cluster, "keyspace split grows");
-    let log = root(cluster, "audit --json --last 10000");
+    let log = root(cluster, "audit --json --limit 10000");
     assert!(!log.contains("shard=null"), "{log}");
     let events: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     for (user, action, keyspace, outcome) in [

@@ -274,13 +274,13 @@ fn levels_are_planned_or_refused() {
     };
     let name = file.to_str().unwrap();
     declare("sequential");
-    let plan: Value = serde_json::from_str(&printed(&format!("plan {name} --json"))).unwrap();
+    let plan: Value = serde_json::from_str(&printed(&format!("keyspace explain {name} --json"))).unwrap();
     let text = plan.to_string();
     assert!(text.contains("\"carts\"") && text.contains("\"default\""), "{plan:#}");
-    assert!(printed(&format!("plan {name}")).contains("carts"));
+    assert!(printed(&format!("keyspace explain {name}")).contains("carts"));
     declare("causal");
     let reason = "keyspace \"carts\": level causal needs `data = \"redis\"`";
-    refused(&format!("plan {name}"), reason);
+    refused(&format!("keyspace explain {name}"), reason);
     refused(&format!("up --ephemeral --config {name}"), reason);
     refused(&format!("serve --config {name}"), reason);
 }

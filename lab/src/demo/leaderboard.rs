@@ -55,7 +55,8 @@ pub(super) struct Args {
     /// Do not kill a node
     #[arg(long)]
     no_kill: bool,
-    /// A TOML file with `[[keyspace]]` declarations, which can declare the keyspace `redis`; see `quorate plan --help`
+    /// A TOML file with `[[keyspace]]` declarations, which can declare the keyspace `redis`; see `quorate keyspace
+    /// explain --help`
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// SVG file for a chart of latency over time

@@ -1,4 +1,4 @@
-//! The faults of a run, as an experiment that `quorate experiment` repeats in another lab.
+//! The faults of a run, as an experiment that `quorate chaos experiment` repeats in another lab.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -38,8 +38,8 @@ impl Actions {
     }
 }
 
-/// The file for `quorate experiment`. It repeats the actions at the same intervals in the lab at `address`, and then
-/// lets the checker judge what the clients saw.
+/// The file for `quorate chaos experiment`. It repeats the actions at the same intervals in the lab at `address`, and
+/// then lets the checker judge what the clients saw.
 pub(super) fn experiment(actions: &Actions, address: &str) -> Value {
     let post = |name: &str, action: &Action, pause: Duration| {
         json!({

@@ -4,7 +4,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use quorate_client::{Client, Config, User};
 
 use crate::args::duration;
@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const USUAL_ENDPOINTS: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0.1:2381"];
 
 /// The address of the cluster, and the user.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(next_help_heading = "Connection")]
 pub struct ConnectionArgs {
     /// Addresses of one or more servers, comma-separated; the others are used if one fails [default: those of `quorate
@@ -36,8 +36,8 @@ pub struct ConnectionArgs {
     /// Time limit for a request, including retries [default: 5s]
     #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     pub timeout: Option<Duration>,
-    /// The keyspace to use [default: the default keyspace]
-    #[arg(long, global = true, env = "QUORATE_KEYSPACE", value_name = "NAME")]
+    /// Only [`InKeyspace`] sets it.
+    #[arg(skip)]
     pub keyspace: Option<String>,
     /// User name, optionally with the password
     #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME[:PASSWORD]", hide_env_values = true)]
@@ -47,6 +47,54 @@ pub struct ConnectionArgs {
     pub password: Option<String>,
     #[command(flatten)]
     pub tls: ClientTlsArgs,
+}
+
+// A command that connects, in a group where others do not. A doc comment would replace its description.
+#[derive(Args, Debug)]
+pub struct Connected<A: Args> {
+    /// Print JSON instead of text
+    #[arg(long, display_order = 100)]
+    pub json: bool,
+    #[command(flatten)]
+    pub connection: ConnectionArgs,
+    #[command(flatten, next_help_heading = None)]
+    pub args: A,
+}
+
+/// The connection of a command that works in one keyspace.
+#[derive(Debug)]
+pub struct InKeyspace(ConnectionArgs);
+
+impl Args for InKeyspace {
+    fn augment_args(command: Command) -> Command {
+        let flag =
+            Arg::new("keyspace").long("keyspace").global(true).env("QUORATE_KEYSPACE").value_name("NAME");
+        let flag = flag.help("The keyspace to use [default: the user's home, or the default keyspace]");
+        ConnectionArgs::augment_args(command.arg(flag.help_heading(None)))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        InKeyspace::augment_args(command)
+    }
+}
+
+impl FromArgMatches for InKeyspace {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<InKeyspace, clap::Error> {
+        let keyspace = matches.get_one("keyspace").cloned();
+        Ok(InKeyspace(ConnectionArgs { keyspace, ..ConnectionArgs::from_arg_matches(matches)? }))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        InKeyspace::from_arg_matches(matches).map(|new| *self = new)
+    }
+}
+
+impl std::ops::Deref for InKeyspace {
+    type Target = ConnectionArgs;
+
+    fn deref(&self) -> &ConnectionArgs {
+        &self.0
+    }
 }
 
 impl ConnectionArgs {

@@ -5,6 +5,7 @@
 
 pub mod args;
 pub mod client_tls;
+pub mod confirmation;
 pub mod connection;
 pub mod failure;
 pub mod logging;

@@ -21,7 +21,7 @@ quorate_types::named! {
 quorate_types::named! {
     /// The type of a finding, causes before their consequences.
     ///
-    /// Its name is also the heading of its section in `docs/operating/health.md`.
+    /// Its name is also the heading of its section in `docs/reference/findings.md`.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
     #[serde(rename_all = "kebab-case")]
     #[schemars(rename = "FindingKind")]
@@ -115,7 +115,7 @@ pub struct Finding {
     pub impact: String,
     /// Shell commands that fix it, one per line, with comments.
     pub fix: String,
-    /// Its section in the manual, such as `operating/health.md#disk-full`.
+    /// Its section in the manual, such as `reference/findings.md#disk-full`.
     pub guide: String,
     /// The findings that it causes. They end with it, and raise no alerts of their own.
     pub effects: Vec<Finding>,
@@ -143,7 +143,7 @@ impl Finding {
             affects: Vec::new(),
             impact: String::new(),
             fix: String::new(),
-            guide: format!("operating/health.md#{}", kind.name()),
+            guide: format!("reference/findings.md#{}", kind.name()),
         }
     }
 

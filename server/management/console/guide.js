@@ -1,5 +1,5 @@
 // @ts-check
-// The sections of `docs/operating/health.md` that describe findings. They use only paragraphs, lists, code and links.
+// The sections of `docs/reference/findings.md` that describe findings. They use only paragraphs, lists, code and links.
 
 import { find, html, tag } from "./draw.js";
 
@@ -10,7 +10,7 @@ const inline = (text) => text.split(/(`[^`]+`|\[[^\]]+\]\([^)]+\))/).map((part) 
   const [, words, target] = part.match(/^\[(.+)\]\((.+)\)$/s) ?? [];
   if (!target) return part;
   if (target.startsWith("#")) return tag("a", { href: target }, words.replaceAll("`", ""));
-  const { pathname } = new URL(target, "file:///docs/operating/");
+  const { pathname } = new URL(target, "file:///docs/reference/");
   return html("span", words, tag("span", { class: "quiet" }, ` (${pathname.slice(1)})`));
 });
 

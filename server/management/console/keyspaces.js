@@ -41,6 +41,6 @@ export function manage(selected, show) {
     if (value("drop-name") !== name) throw new Refused(`Nothing was changed. To drop the selected keyspace, type its name: ${name}`);
     const dropped = await call(`/v1/keyspaces/${name}/drop?id=${id}`, {});
     await show("default");
-    return `Dropped keyspace ${name}. For a day, "quorate keyspace undrop ${name}" restores it.${behind(dropped)}`;
+    return `Dropped keyspace ${name}. For a day, "quorate keyspace undelete ${name}" restores it.${behind(dropped)}`;
   });
 }

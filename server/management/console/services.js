@@ -265,7 +265,7 @@ async function showTransactions() {
   const rows = kvs.map((/** @type {Pair} */ { key, value }) => {
     const { databases = [], decision } = JSON.parse(toText(value) ?? "{}");
     const names = databases.map((/** @type {{ name: string }} */ { name }) => name).join(", ");
-    const state = decision ? `decided: ${decision}. Its databases are finishing` : "in doubt: its databases hold locks until quorate txn sweep finishes it";
+    const state = decision ? `decided: ${decision}. Its databases are finishing` : "in doubt: its databases hold locks until quorate service transaction sweep finishes it";
     return row((toText(key) ?? "").slice("transactions/".length), names || "–", state);
   });
   fill("transactions", rows, 3, "No transaction is open.");

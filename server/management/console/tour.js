@@ -1,6 +1,6 @@
 // @ts-check
 // The tour of the lab. Each lesson asks for a prediction, carries out its steps on the real cluster, and explains the result.
-// `docs/operating/console.md` describes the fields of a lesson.
+// `docs/internals/console.md` describes the fields of a lesson.
 
 import { find, html } from "./draw.js";
 import { clear, compare, grow } from "./placement.js";

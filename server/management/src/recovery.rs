@@ -1,4 +1,5 @@
-//! `/v1/recovery`: the plan of `quorate recover`, and the start of its job. Only for root. [`Recovery::plan`] decides.
+//! `/v1/recovery`: the plan of `quorate member recover`, and the start of its job. Only for root. [`Recovery::plan`]
+//! decides.
 
 use crate::jobs::{self, JobInfo};
 use crate::request::parse;

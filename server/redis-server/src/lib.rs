@@ -9,7 +9,7 @@
 //! same order. Data commands of different connections share no lock in this crate. Every queue or buffer that clients
 //! can fill is bounded.
 //!
-//! **Source.** The behavior of Redis 8.8, which tests compare byte for byte. `docs/using/redis.md` lists the
+//! **Source.** The behavior of Redis 8.8, which tests compare byte for byte. `docs/reference/redis.md` lists the
 //! deviations.
 
 #![forbid(unsafe_code)]

@@ -228,7 +228,7 @@ mod tests {
     /// The compatibility page lists exactly these commands.
     #[test]
     fn the_page_lists_the_table() {
-        let page = include_str!("../../../docs/using/redis.md");
+        let page = include_str!("../../../docs/reference/redis.md");
         let row = |title: &&str| page.lines().find_map(|line| line.strip_prefix(&format!("| {title} | ")));
         let rows = ["connection", "publish/subscribe", "server", "transactions"].iter().filter_map(row);
         let listed: BTreeSet<&str> = rows.flat_map(|row| row.trim_end_matches(" |").split(' ')).collect();

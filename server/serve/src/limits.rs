@@ -1,6 +1,5 @@
 //! Limits for clients, as flags and in a file. Names and meanings are etcd's, where etcd has them.
 
-use crate::maintenance::time_or_never;
 use quorate_api::ServerOptions;
 use quorate_command::args::{Size, duration};
 use quorate_command::failure::Failure;
@@ -19,7 +18,7 @@ pub(crate) struct LimitArgs {
     #[arg(long, value_name = "SIZE")]
     max_request_bytes: Option<Size>,
     /// Maximum number of comparisons, and of operations in each branch of a transaction [default: 128]
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "N")]
     max_txn_ops: Option<usize>,
     /// Reject writes that add data while less than this is free on the disk [default: 256mb; on a smaller
     /// disk 5 %, but at least 128mb or a third]

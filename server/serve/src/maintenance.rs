@@ -83,9 +83,9 @@ mod tests {
     fn flags_win_over_the_file() {
         let args = |text| toml::from_str::<MaintenanceArgs>(text).expect("valid");
         let file = args("quota-backend-bytes = 5\nauto-compaction-retention = \"1h\"");
-        let both = or(&args("quota-backend-bytes = -1"), &file).expect("text and numbers");
+        let both = or(&args("quota-backend-bytes = 0"), &file).expect("text and numbers");
         let shown = flags(&both).expect("text and numbers");
-        assert_eq!(shown, ["--auto-compaction-retention=1h", "--quota-backend-bytes=-1"]);
+        assert_eq!(shown, ["--auto-compaction-retention=1h", "--quota-backend-bytes=0"]);
     }
 
     #[test]

@@ -25,7 +25,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::watch;
 
 /// A line on standard input with this prefix and a number sets the node's clock ahead by that many milliseconds.
@@ -120,7 +119,7 @@ struct Options {
     #[arg(long, value_name = "NAME")]
     region: Option<String>,
     /// This node's share of the data in keyspaces with `replicas`, relative to other nodes [default: 1]
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     weight: Option<u16>,
     /// Name of the cluster; nodes with different tokens never connect to each other [default: quorate]
     #[arg(long)]
@@ -147,7 +146,7 @@ struct Options {
     lease_read_drift_ppm: Option<u32>,
     /// Also suspect a member when its φ, a measure of its silence, exceeds this number from 1 to 16; only failed probes
     /// declare it dead [default: off]
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "N")]
     phi_threshold: Option<f64>,
     /// Origins of web pages that may use the HTTP API, comma-separated; `*` stands for all [default: none]
     #[arg(long, value_name = "ORIGIN,…")]
@@ -408,7 +407,7 @@ impl Options {
         options.auth.options()?;
         options.limits.storage()?;
         options.maintenance.options()?;
-        Ok(())
+        options.redis.memory().map(drop)
     }
 
     fn data_dir(&self) -> PathBuf {
@@ -494,7 +493,7 @@ impl Options {
         serving.console = self.no_console != Some(true);
         serving.host_whitelist = self.host_whitelist.as_deref().map(list);
         self.limits.apply(&mut serving);
-        serving.set_memory(self.redis.memory());
+        serving.set_memory(self.redis.memory()?);
         let initial_root = self.auth.initial_root(&serving.auth)?;
         let serving = ServerOptions { barrier: initial_root.as_ref().map(InitialRoot::barrier), ..serving };
         Ok(Settings { endpoints, redis: self.redis, client_tls, serving, initial_root, node })
@@ -647,7 +646,7 @@ mod tests {
 
     #[test]
     fn a_value_of_the_wrong_type_is_named() {
-        for key in ["unix-socket-mode", "memory-limit", "cert-file", "name"] {
+        for key in ["unix-socket-mode", "cert-file", "name"] {
             let error = parse_file::<Options>(&format!("weight = 1\n{key} = 660")).expect_err("no string");
             assert!(error.to_string().starts_with(&format!("{key}: invalid type")), "{error}");
         }

@@ -57,9 +57,17 @@ pub struct RedisArgs {
 
 impl RedisArgs {
     /// The memory limit.
-    #[must_use]
-    pub fn memory(&self) -> Memory {
-        self.memory_limit.map_or_else(Memory::default, |Size(limit)| Memory::new(limit))
+    ///
+    /// # Errors
+    /// If it is so small that its unit must be missing. It would empty all caches.
+    pub fn memory(&self) -> Result<Memory, Failure> {
+        match self.memory_limit {
+            None => Ok(Memory::default()),
+            Some(Size(limit @ 1..1_000_000)) => Err(Failure::Usage(format!(
+                "--memory-limit: {limit} bytes are too few: add a unit, as in 8gb"
+            ))),
+            Some(Size(limit)) => Ok(Memory::new(limit)),
+        }
     }
 
     /// Opens the port, if the node serves Redis clients. `peer_address` is the node's address for its peers.
@@ -163,5 +171,16 @@ mod tests {
         check("0.0.0.0:0", None, "n1.example:2380", "n1.example");
         check("0.0.0.0:0", None, "", "0.0.0.0");
         check("0.0.0.0:0", Some("redis.example:7000"), "n1.example:2380", "redis.example");
+    }
+
+    #[test]
+    fn a_memory_limit_without_its_unit_is_refused() {
+        for (text, is_valid) in [("0", true), ("600", false), ("600mb", true), ("600000000", true)] {
+            assert_eq!(
+                RedisArgs { memory_limit: text.parse().ok(), ..RedisArgs::default() }.memory().is_ok(),
+                is_valid,
+                "{text}"
+            );
+        }
     }
 }

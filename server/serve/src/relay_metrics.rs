@@ -1,4 +1,4 @@
-//! The metrics of `quorate relay` and `quorate consume`.
+//! The metrics of `quorate service relay` and `quorate service consume`.
 
 use crate::metrics_page::{self, Metric};
 use quorate_relay::{ConsumerMetrics, Metrics};

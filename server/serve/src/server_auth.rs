@@ -5,7 +5,6 @@ use quorate_command::args::Period;
 use quorate_command::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// On the command line or in the file.
 #[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
@@ -68,7 +67,8 @@ mod tests {
 
     #[test]
     fn what_was_given_counts() {
-        let args = ServerAuthArgs { auth_token_ttl: Some(7), bcrypt_cost: Some(4), ..Default::default() };
+        let args =
+            ServerAuthArgs { auth_token_ttl: "7".parse().ok(), bcrypt_cost: Some(4), ..Default::default() };
         let options = args.options().expect("both are in bounds");
         assert_eq!((options.token_ttl, options.bcrypt_cost), (Duration::from_secs(7), 4));
         let wrong = ServerAuthArgs { auth_token: Some("other".to_owned()), ..Default::default() };

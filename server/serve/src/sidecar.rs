@@ -1,5 +1,5 @@
-//! `quorate sidecar`: the HTTP APIs for sagas, rate limits and idempotency keys, with another store than a Quorate
-//! cluster.
+//! `quorate service sidecar`: the HTTP APIs for sagas, rate limits and idempotency keys, with another store than a
+//! Quorate cluster.
 
 use crate::serving::{self, StopSignals};
 use crate::traces::TraceArgs;
@@ -11,7 +11,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::Message;
-use quorate_command::connection::ConnectionArgs;
+use quorate_command::connection::InKeyspace;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_http::{ErrorCode, JSON, OPENAPI, Request, Routes, Topic, json_error, openapi, response};
@@ -67,15 +67,15 @@ type Page = UnsyncBoxBody<Bytes, Infallible>;
 /// the other one continues its sagas.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate sidecar --database postgres://shop@db/shop
-  quorate sidecar --endpoints 10.0.0.1:2379,10.0.0.2:2379
+  quorate service sidecar --database postgres://shop@db/shop
+  quorate service sidecar --endpoints 10.0.0.1:2379,10.0.0.2:2379
   quorate saga start order --endpoints 127.0.0.1:2390")]
 pub struct Args {
     /// Store everything in this database [default: in the cluster of --endpoints, which can be any etcd v3 cluster]
     #[arg(long, value_name = "POSTGRES-URL", env = "QUORATE_SIDECAR_DATABASE", hide_env_values = true)]
     database: Option<String>,
     /// Address for clients. Anybody who reaches it can start sagas and change limits
-    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:2390")]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:2390")]
     listen: SocketAddr,
     /// Hosts that sagas may call, comma-separated. Without a port, they may call all its ports
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "*")]
@@ -84,7 +84,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE")]
     saga_credentials: Option<PathBuf>,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: InKeyspace,
     #[command(flatten)]
     logs: LogArgs,
     #[command(flatten)]

@@ -19,14 +19,15 @@ const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(2);
 #[serde(rename_all = "kebab-case")]
 #[command(next_help_heading = "Logs and traces")]
 pub struct TraceArgs {
-    /// Send traces to this OpenTelemetry collector, with OTLP over gRPC. TLS uses the standard variables, such as OTEL_EXPORTER_OTLP_CERTIFICATE [default: no traces]
+    /// Send traces to this OpenTelemetry collector, with OTLP over gRPC. TLS uses the standard variables, such as
+    /// OTEL_EXPORTER_OTLP_CERTIFICATE [default: no traces]
     #[arg(long, value_name = "URL", env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
     otlp_endpoint: Option<String>,
     /// Service name in the traces [default: quorate]
     #[arg(long, value_name = "NAME", env = "OTEL_SERVICE_NAME")]
     otlp_service_name: Option<String>,
     /// How many of a million requests to trace, unless a request decides it with `traceparent` [default: 1000]
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "N")]
     trace_samples_per_million: Option<u32>,
 }
 

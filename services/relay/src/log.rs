@@ -38,7 +38,7 @@ const RETAINED: &str = "SELECT (pg_current_wal_flush_lsn() - restart_lsn)::bigin
 /// Whether there is a slot, whether PostgreSQL has invalidated it, and whether a relay has used one before. A failover
 /// or a restore loses the slot, but keeps the publication and its comment.
 const SLOTS: &str = "SELECT count(*) > 0, coalesce(bool_or(to_jsonb(slot) ->> 'wal_status' = 'lost'), false),
-        EXISTS (SELECT FROM pg_publication WHERE pubname = $1 AND obj_description(oid, 'pg_publication') ~ 'quorate relay')
+        EXISTS (SELECT FROM pg_publication WHERE pubname = $1 AND obj_description(oid, 'pg_publication') ~ 'quorate service relay')
     FROM pg_replication_slots AS slot WHERE slot_name IN ($1, $2)";
 
 /// The name of a replication slot, and of the publication that says which table it contains.
@@ -153,7 +153,8 @@ impl Log {
         if exists(&outbox, &slot.unfinished()).await? {
             outbox.client().query_one("SELECT pg_drop_replication_slot($1)", &[&slot.unfinished()]).await?;
         }
-        let comment = format!("COMMENT ON PUBLICATION \"{}\" IS 'quorate relay has a slot for this'", slot.0);
+        let comment =
+            format!("COMMENT ON PUBLICATION \"{}\" IS 'quorate service relay has a slot for this'", slot.0);
         if let Err(error) = outbox.client().batch_execute(&comment).await {
             tracing::warn!(%error, "--setup may replace a lost slot without an alarm. Please run: {comment}");
         }

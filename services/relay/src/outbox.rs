@@ -193,10 +193,11 @@ impl Outbox {
     pub(crate) async fn set_up(&self) -> Result<(), DatabaseError> {
         let Table { name, dead } = &self.table;
         // Several relays can start at once.
-        let tables =
-            format!("SELECT pg_advisory_xact_lock(hashtextextended('quorate relay', 0)); {OUTBOX_SQL}")
-                .replace("EXISTS outbox_dead (", &format!("EXISTS {dead} ("))
-                .replace("EXISTS outbox (", &format!("EXISTS {name} ("));
+        let tables = format!(
+            "SELECT pg_advisory_xact_lock(hashtextextended('quorate service relay', 0)); {OUTBOX_SQL}"
+        )
+        .replace("EXISTS outbox_dead (", &format!("EXISTS {dead} ("))
+        .replace("EXISTS outbox (", &format!("EXISTS {name} ("));
         self.client.batch_execute(&tables).await?;
         if !self.columns().await?.iter().any(|column| column == "seq") {
             let add = format!(
@@ -315,9 +316,9 @@ impl Outbox {
     /// share the lock of the table, and each has the locks of its types.
     pub(crate) async fn lock(&self) -> Result<bool, DatabaseError> {
         const LOCK: &str = "WITH outbox AS (SELECT to_regclass($1::text)::oid::bigint AS id)
-            SELECT CASE WHEN cardinality($2::text[]) = 0 THEN pg_try_advisory_lock(hashtextextended('quorate relay', id))
-            ELSE pg_try_advisory_lock_shared(hashtextextended('quorate relay', id))
-                AND (SELECT bool_and(pg_try_advisory_lock(hashtextextended('quorate relay of ' || kind, id)))
+            SELECT CASE WHEN cardinality($2::text[]) = 0 THEN pg_try_advisory_lock(hashtextextended('quorate service relay', id))
+            ELSE pg_try_advisory_lock_shared(hashtextextended('quorate service relay', id))
+                AND (SELECT bool_and(pg_try_advisory_lock(hashtextextended('quorate service relay of ' || kind, id)))
                      FROM unnest($2::text[]) AS kind) END FROM outbox";
         let is_locked: bool = self.client.query_one(LOCK, &[&self.table.name, &self.types]).await?.get(0);
         if !is_locked && !self.types.is_empty() {

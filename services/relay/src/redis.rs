@@ -35,7 +35,7 @@ impl RedisServer {
         }
         let database = match path {
             "" => 0,
-            number => number.parse().map_err(|_| "the path of the URL must be the number of a database: use --stream or --list for the name of a key")?,
+            number => number.parse().map_err(|_| "the path of the URL must be the number of a database: use --stream or --list-key for the name of a key")?,
         };
         let tls = (scheme == "rediss").then(|| tls.clone());
         Ok(RedisServer { addresses, connections: Arc::default(), login, database, tls })

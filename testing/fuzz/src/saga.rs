@@ -80,7 +80,7 @@ fn check_record(saga: &Saga) {
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut texts = repository::files("services/saga/participant", "order.toml");
-    for page in repository::files("docs/using", "saga") {
+    for page in ["docs/using", "docs/reference"].into_iter().flat_map(|dir| repository::files(dir, "saga")) {
         let page = String::from_utf8_lossy(&page).into_owned();
         let blocks = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
         // Some examples show only a step.

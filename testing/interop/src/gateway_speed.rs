@@ -1,4 +1,4 @@
-//! `cargo xtask gateway-speed`: measures `quorate gateway` beside nginx and HAProxy as plain proxies.
+//! `cargo xtask gateway-speed`: measures `quorate service gateway` beside nginx and HAProxy as plain proxies.
 //!
 //! **Problem.** Requests per second depend on how many cores the load generator leaves. **Idea.** Each proxy gets one
 //! thread, the same load and the same web server behind it, and its CPU time for each request is measured, too. Then
@@ -75,7 +75,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         let config = gateway_config(address, service, policies);
         let server = start(&dir, "gateway.toml", &config, address, |path| {
             let mut command = Command::new(&binary);
-            command.args(["gateway", "--config"]).arg(path).env("TOKIO_WORKER_THREADS", "1");
+            command.args(["service", "gateway", "--config"]).arg(path).env("TOKIO_WORKER_THREADS", "1");
             command
         })?;
         print(name, &measure(&server, address)?);

@@ -28,6 +28,9 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// An object of a backup can contain the largest value.
 const RESPONSE_LEN_MAX_BYTES: usize = 1 << 30;
 
+pub(crate) const WRONG_LOGIN: &str = "the user name or the password is wrong";
+pub(crate) const NO_LOGIN: &str = "authentication is required: use --user";
+
 /// A client for some endpoints.
 pub(crate) struct Api {
     client: HttpClient,
@@ -250,10 +253,8 @@ impl Api {
     pub(crate) fn body_of(&self, response: &Response) -> Result<Bytes, Failure> {
         match response.status() {
             status if status.is_success() => Ok(response.body().clone()),
-            StatusCode::UNAUTHORIZED if self.login.is_some() => {
-                Err(Failure::new("the user name or the password is wrong"))
-            }
-            StatusCode::UNAUTHORIZED => Err(Failure::new("authentication is required: use --user")),
+            StatusCode::UNAUTHORIZED if self.login.is_some() => Err(Failure::new(WRONG_LOGIN)),
+            StatusCode::UNAUTHORIZED => Err(Failure::new(NO_LOGIN)),
             _ => Err(Failure::new(error_in(response))),
         }
     }

@@ -11,7 +11,7 @@ use quorate_types::SharedSort;
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate audit --user root:PASSWORD
-  quorate audit --kind refusal --last 20
+  quorate audit --kind refusal --limit 20
   quorate audit --keyspace carts --json
 
 Each node records the requests of its own clients. The command merges the newest events of all members that respond, and needs the role root. Older events are in the files of the nodes: see docs/operating/audit.md.")]
@@ -22,9 +22,12 @@ pub struct Args {
     /// Only events of this user
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
+    /// Only events in this keyspace
+    #[arg(long, value_name = "NAME")]
+    keyspace: Option<String>,
     /// Number of events
     #[arg(long, value_name = "N", default_value_t = 100)]
-    last: usize,
+    limit: usize,
     /// Print JSON lines instead of a table
     #[arg(long)]
     json: bool,
@@ -40,10 +43,10 @@ impl Args {
         records.retain(|AuditRecord { kind, event, .. }| {
             fits(&self.kind, Some(kind.name()))
                 && fits(&self.by, event.user.as_deref())
-                && fits(&self.connection.keyspace, event.keyspace.as_deref())
+                && fits(&self.keyspace, event.keyspace.as_deref())
         });
         records.shared_sort_by(|left, right| left.time.cmp(&right.time));
-        let records = records.split_off(records.len().saturating_sub(self.last));
+        let records = records.split_off(records.len().saturating_sub(self.limit));
         if self.json {
             records.iter().for_each(|record| println!("{}", serde_json::json!(record)));
             return Ok(());

@@ -46,9 +46,9 @@ pub struct Args {
     /// Requests in flight on each connection
     #[arg(long, value_name = "N", default_value = "16", value_parser = at_least_one())]
     in_flight: usize,
-    /// Size of the values in bytes
-    #[arg(long, value_name = "BYTES", default_value = "256")]
-    value_size: usize,
+    /// Size of the values
+    #[arg(long, value_name = "SIZE", default_value = "256", value_parser = quorate_command::args::size)]
+    value_size: u64,
     /// Number of different keys
     #[arg(long, value_name = "N", default_value = "10000", value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
@@ -56,7 +56,7 @@ pub struct Args {
     #[arg(long, value_name = "HOW", default_value = "sequential")]
     distribution: Choice,
     /// Prefix of all keys
-    #[arg(long, value_name = "TEXT", default_value = "bench/")]
+    #[arg(long, value_name = "PREFIX", default_value = "bench/")]
     prefix: String,
     /// Do not write the keys before reading them
     #[arg(long)]
@@ -206,7 +206,7 @@ impl Args {
             endpoints: self.endpoints,
             connections: self.connections,
             in_flight: self.in_flight,
-            value_bytes: self.value_size,
+            value_bytes: self.value_size as usize,
             keys: self.keys,
             prefix: self.prefix,
             preload: !self.no_preload,

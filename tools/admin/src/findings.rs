@@ -1,4 +1,4 @@
-//! Findings as text, for `quorate status` and `quorate doctor`.
+//! Findings as text, for `quorate status` and `quorate status --check`.
 
 use quorate_health::text::time;
 use quorate_health::{Finding, Health, Severity};

@@ -99,7 +99,7 @@ impl Args {
         self.print_copies(nodes.iter(), "*");
         println!("  systemctl enable --now --no-block quorate    # there, too");
         println!(
-            "  set -a; . {dir}/client.env; set +a    # settings for commands on this machine\n  quorate doctor\n\n\
+            "  set -a; . {dir}/client.env; set +a    # settings for commands on this machine\n  quorate status --check\n\n\
              Clients have to log in. The password of the user root is in {dir}/root-password.\n\
              Keep {dir}/ca-key.pem, but not on the nodes: it signs certificates."
         );

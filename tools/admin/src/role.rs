@@ -2,17 +2,18 @@
 
 use clap::{Subcommand, ValueEnum};
 use quorate_client::{Client, Keys, pb};
+use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
-use quorate_command::output::{print_columns, print_json, text};
+use quorate_command::output::{counted, print_columns, print_json, text};
 use quorate_proto::authpb::{KeyspacePermission, Permission, permission::Type};
 use serde_json::json;
 
-/// Add, list and change roles, and give them permissions in keyspaces
+/// Create, list and change roles, and give them permissions in keyspaces
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
-  quorate role add readers
+  quorate role create readers
   quorate role grant readers read --keyspace shop-config --prefix public/
   quorate role grant shop owner --keyspace shop-cache
   quorate role revoke readers --keyspace shop-config --prefix public/
@@ -30,9 +31,9 @@ pub struct Args {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Add a role without permissions
-    #[command(after_help = "Example:\n  quorate role add readers")]
-    Add {
+    /// Create a role without permissions
+    #[command(after_help = "Example:\n  quorate role create readers")]
+    Create {
         /// Name of the role
         name: String,
     },
@@ -68,6 +69,8 @@ enum Command {
     Delete {
         /// Name of the role
         name: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
@@ -82,6 +85,9 @@ enum Access {
 
 #[derive(clap::Args, Debug)]
 struct KeyArgs {
+    /// The keyspace with the keys [default: the homes of each user]
+    #[arg(long, env = "QUORATE_KEYSPACE", value_name = "NAME")]
+    keyspace: Option<String>,
     /// Only the keys and channels that start with this [default: all keys]
     #[arg(long)]
     prefix: Option<String>,
@@ -101,23 +107,26 @@ impl Args {
     pub fn run(self) -> Result<(), Failure> {
         block_on(async {
             let client = self.connection.client()?;
-            let keyspace = self.connection.keyspace.clone();
             let names = match self.command {
-                Command::Add { name } => {
+                Command::Create { name } => {
                     client.role_add(pb::AuthRoleAddRequest { name: name.clone() }).await?;
                     vec![name]
                 }
                 Command::List => client.role_list(pb::AuthRoleListRequest {}).await?.roles,
                 Command::Show { name } => vec![name],
                 Command::Grant { name, access, keys } => {
-                    grant(&client, name.clone(), keyspace, access, keys).await?;
+                    grant(&client, name.clone(), keys.keyspace.clone(), access, keys).await?;
                     vec![name]
                 }
                 Command::Revoke { name, keys } => {
-                    revoke(&client, name.clone(), keyspace, keys.permission(Type::Read)).await?;
+                    revoke(&client, name.clone(), keys.keyspace.clone(), keys.permission(Type::Read)).await?;
                     vec![name]
                 }
-                Command::Delete { name } => {
+                Command::Delete { name, confirmation } => {
+                    let role = client.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await?;
+                    let permissions =
+                        counted(role.perm.len() + role.keyspace_perm.len(), "permission", "permissions");
+                    confirmation.ask(&format!("All users with role {name} lose its {permissions}."))?;
                     client.role_delete(pb::AuthRoleDeleteRequest { role: name.clone() }).await?;
                     return deleted("role", &name, self.json);
                 }

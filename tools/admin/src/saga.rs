@@ -8,7 +8,8 @@ use api::{Sagas, escaped, path_of};
 use http::Method;
 use many::{Filter, Target};
 use quorate_command::args::duration;
-use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::confirmation::Confirmation;
+use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_saga::Json;
@@ -26,7 +27,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
-  quorate saga define order.toml
+  quorate saga definition apply order.toml
   quorate saga start order '{\"customer\": \"ann\"}' --id order-1 --wait 10s
   quorate saga show order-1
   quorate saga count --needs-operator
@@ -40,43 +41,14 @@ pub struct Args {
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: InKeyspace,
 }
 
 #[derive(clap::Subcommand, Debug)]
 enum Command {
-    /// Save a definition; if it has changed, as a new version
-    #[command(after_help = "Example:
-  quorate saga define order.toml")]
-    Define {
-        /// A TOML or JSON file
-        file: PathBuf,
-    },
-    /// List the definitions, or print one as JSON
-    #[command(after_help = "Examples:
-  quorate saga definitions
-  quorate saga definitions order --version 2")]
-    #[command(disable_version_flag = true)]
-    Definitions {
-        name: Option<String>,
-        /// Print this version [default: the one that new sagas use]
-        #[arg(long, value_name = "N", requires = "name")]
-        version: Option<u32>,
-    },
-    /// Delete a definition; no further saga starts with it, and running ones continue
-    ///
-    /// A version that sagas still use stays until you repeat the command after their end.
-    #[command(after_help = "Examples:
-  quorate saga delete order --version 2
-  quorate saga delete order")]
-    #[command(disable_version_flag = true)]
-    Delete {
-        /// The name of the definition
-        definition: String,
-        /// Delete only this version; new sagas use the highest other one [default: all]
-        #[arg(long, value_name = "N")]
-        version: Option<u32>,
-    },
+    /// Apply, list, show and delete the definitions of sagas
+    #[command(subcommand)]
+    Definition(Definitions),
     /// Start a saga
     ///
     /// With --wait, the exit code is 1 if the saga was undone, and 4 if it has not ended yet.
@@ -176,8 +148,8 @@ enum Command {
     },
     /// Change the input of a saga whose request a service rejects; completed steps are not repeated
     #[command(after_help = "Example:
-  quorate saga edit order-1 '{\"customer\": \"ann\", \"amount\": 30}' --reason 'the amount was missing'")]
-    Edit {
+  quorate saga alter order-1 '{\"customer\": \"ann\", \"amount\": 30}' --reason 'the amount was missing'")]
+    Alter {
         id: String,
         /// The whole new input, as JSON
         input: String,
@@ -225,6 +197,44 @@ enum Command {
     },
 }
 
+#[derive(clap::Subcommand, Debug)]
+enum Definitions {
+    /// Save a definition; if it has changed, as a new version
+    #[command(after_help = "Example:
+  quorate saga definition apply order.toml")]
+    Apply {
+        /// A TOML or JSON file
+        file: PathBuf,
+    },
+    /// List the definitions
+    #[command(after_help = "Example:\n  quorate saga definition list")]
+    List,
+    /// Print a definition as JSON
+    #[command(after_help = "Example:\n  quorate saga definition show order --version 2")]
+    Show {
+        /// The name of the definition
+        name: String,
+        /// Print this version [default: the one that new sagas use]
+        #[arg(long, value_name = "N")]
+        version: Option<u32>,
+    },
+    /// Delete a definition; no further saga starts with it, and running ones continue
+    ///
+    /// A version that sagas still use stays until you repeat the command after their end.
+    #[command(after_help = "Examples:
+  quorate saga definition delete order --version 2
+  quorate saga definition delete order")]
+    Delete {
+        /// The name of the definition
+        definition: String,
+        /// Delete only this version; new sagas use the highest other one [default: all]
+        #[arg(long, value_name = "N")]
+        version: Option<u32>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
         block_on(self.go())
@@ -233,18 +243,20 @@ impl Args {
     async fn go(&self) -> Result<(), Failure> {
         let api = &Sagas::connect(&self.connection).await?;
         match &self.command {
-            Command::Define { file } => self.define(api, file).await,
-            Command::Definitions { name: None, .. } if self.json => {
+            Command::Definition(Definitions::Apply { file }) => self.define(api, file).await,
+            Command::Definition(Definitions::List) if self.json => {
                 Ok(print_json(&api.get::<Value>(DEFINITIONS).await?)?)
             }
-            Command::Definitions { name: None, .. } => {
+            Command::Definition(Definitions::List) => {
                 api.get(DEFINITIONS).await.map(|list| print::definitions(&list))
             }
-            Command::Definitions { name: Some(name), version } => {
+            Command::Definition(Definitions::Show { name, version }) => {
                 let found: Value = api.get(&definition_path(name, *version)).await?;
                 Ok(print_json(if self.json { &found } else { &found["definition"] })?)
             }
-            Command::Delete { definition, version } => self.delete(api, definition, *version).await,
+            Command::Definition(Definitions::Delete { definition, version, confirmation }) => {
+                self.delete(api, definition, *version, *confirmation).await
+            }
             Command::Start { definition, input, id, wait } => {
                 self.start(api, definition, input, id.as_deref(), *wait).await
             }
@@ -282,7 +294,7 @@ impl Args {
                 )
                 .await
             }
-            Command::Edit { id, input, reason } => {
+            Command::Alter { id, input, reason } => {
                 let body = object(
                     [("input", parse("the input", input)?), ("reason", reason.as_str().into())].into(),
                 );
@@ -312,7 +324,16 @@ impl Args {
         Ok(())
     }
 
-    async fn delete(&self, api: &Sagas, name: &str, version: Option<u32>) -> Result<(), Failure> {
+    async fn delete(
+        &self,
+        api: &Sagas,
+        name: &str,
+        version: Option<u32>,
+        confirmation: Confirmation,
+    ) -> Result<(), Failure> {
+        let versions = version.map_or("all versions".to_owned(), |version| format!("version {version}"));
+        confirmation
+            .ask(&format!("This deletes {versions} of definition {name}. Running sagas continue."))?;
         let deleted: Value =
             api.send(Method::DELETE, &definition_path(name, version), "", DELETE_TIMEOUT).await?;
         if self.json {
@@ -400,7 +421,14 @@ impl Args {
         }
         let body = object(body);
         match target.single(has_step)? {
-            Some(id) => self.show(&api.post(&format!("{}/{operation}", path_of(id)), &body).await?),
+            Some(id) => {
+                if has_step || operation == "cancel" {
+                    target.confirmation.ask(&format!(
+                        "The operation `{operation}` changes saga {id}, and cannot be undone."
+                    ))?;
+                }
+                self.show(&api.post(&format!("{}/{operation}", path_of(id)), &body).await?)
+            }
             None => many::change(api, target, operation, &body, self.json).await,
         }
     }

@@ -1,11 +1,12 @@
 //! `quorate status`: shows the findings of a cluster, and its state by node and keyspace.
 
+use crate::checkup::Checkup;
 use crate::findings;
 use crate::survey::Survey;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, grouped, print_columns, print_json};
-use quorate_health::status::{Event, EventKind, LookupStatus, NodeStatus};
+use quorate_health::status::{ClientLoad, Event, EventKind, LookupStatus, NodeStatus, SlowRequest};
 use quorate_health::text::{bytes, time};
 use quorate_health::{Health, KeyspaceHealth, NodeHealth, NodeState, Severity};
 use serde_json::json;
@@ -20,6 +21,8 @@ const DETAILS_MAX: usize = 3;
 #[command(after_help = "Examples:
   quorate status
   quorate status --endpoints 127.0.0.1:2379,127.0.0.1:2380,127.0.0.1:2381
+  quorate status --check
+  quorate status --clients
   quorate status --usage
   quorate status --events
   quorate status --json | jq -r '.findings[].problem'
@@ -28,7 +31,7 @@ The command prints a summary, the findings, and tables of the nodes and keyspace
 
 SHARDS and LEADS count the shards that a node keeps and leads; a keyspace that is not sharded counts as one. LAG is the number of log entries or updates that replicas have lacked for several seconds. KEYS and DATA count each current key and value once. DISK is the size of a node's tables.
 
-Exits with 0 if clients are served, even with warnings, with 1 if a finding is critical, and with 3 if no node has said how the cluster is. `quorate doctor` also fails on warnings.")]
+Exits with 0 if clients are served, even with warnings, with 1 if a finding is critical, and with 3 if no node has said how the cluster is. `quorate status --check` also fails on warnings.")]
 pub struct Args {
     /// Print JSON instead of text: the fields of /v1/health, and the status of each node
     #[arg(long)]
@@ -39,26 +42,45 @@ pub struct Args {
     /// Also show the starts, elections, findings and jobs of the last day
     #[arg(long)]
     events: bool,
+    /// Also show the newest slow requests of each node, and its busiest clients
+    #[arg(long)]
+    clients: bool,
+    /// Also check the configuration, secrets, disk and backups of this machine. List all findings, and fail on warnings
+    #[arg(long, conflicts_with_all = ["usage", "events", "clients"])]
+    check: bool,
+    #[command(flatten)]
+    checkup: Checkup,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
 
 impl Args {
-    pub fn run(&self) -> Result<ExitCode, Failure> {
+    pub fn run(self) -> Result<ExitCode, Failure> {
+        if self.check {
+            return self.checkup.run(self.connection, self.json);
+        }
         let survey = block_on(async {
             Ok(Survey::take(&self.connection).await.with_redis_ports(&self.connection).await)
         })?;
+        survey.check_login()?;
         if self.json {
             print_json(&json!(survey))?;
         }
         if !survey.is_known() {
-            let advice = "Start a cluster with `quorate up`, or name its nodes with --endpoints.";
+            let advice = if self.connection.endpoints.is_empty() {
+                "Start a cluster with `quorate up`, or name its nodes with --endpoints."
+            } else {
+                "Check --endpoints, and the flags for TLS."
+            };
             return Err(Failure::Unreachable(format!("{} {advice}", survey.health.summary)));
         }
         if !self.json {
             print(&survey);
             print_events(&survey.health, self.events);
             survey.statuses().filter(|_| self.usage).for_each(print_usage);
+            if self.clients {
+                print_clients(&survey);
+            }
         }
         Ok(ExitCode::from(u8::from(survey.health.severity == Some(Severity::Critical))))
     }
@@ -104,6 +126,58 @@ fn print_events(health: &Health, is_wanted: bool) {
     let header = ["WHEN", "EVENT", "WHAT"].map(str::to_owned);
     println!();
     print_columns(&std::iter::once(header).chain(health.events.iter().rev().map(row)).collect::<Vec<_>>());
+}
+
+fn print_clients(survey: &Survey) {
+    let mut slow = vec![
+        ["SLOW REQUEST", "KEY", "TOOK", "CAUSE", "WHEN", "NODE", "CLIENT", "USER", "KEYSPACE"]
+            .map(str::to_owned),
+    ];
+    let mut busy = vec![["BUSY CLIENT", "REQUESTS/S", "NODE", "USER", "KEYSPACE"].map(str::to_owned)];
+    // Clients choose some of these texts, so they must not control the terminal.
+    let printable = |cell: String| cell.replace(char::is_control, "?");
+    for status in survey.statuses() {
+        for SlowRequest { unix_s, command, key, client, took_us, cause, .. } in
+            status.slow_requests.iter().cloned()
+        {
+            let when = format!("{} ago", time(survey.health.unix_s.saturating_sub(unix_s).max(1) * 1000));
+            let took = format!("{} ms", took_us / 1000);
+            slow.push(
+                [
+                    command,
+                    or_dash(key),
+                    took,
+                    cause,
+                    when,
+                    status.name.clone(),
+                    client.address,
+                    or_dash(client.user),
+                    client.keyspace,
+                ]
+                .map(printable),
+            );
+        }
+        for ClientLoad { client, requests_per_s } in status.busiest_clients.iter().cloned() {
+            busy.push(
+                [
+                    client.address,
+                    grouped(requests_per_s),
+                    status.name.clone(),
+                    or_dash(client.user),
+                    client.keyspace,
+                ]
+                .map(printable),
+            );
+        }
+    }
+    println!();
+    if slow.len() == 1 {
+        println!("no slow requests")
+    } else {
+        print_columns(&slow)
+    }
+    println!();
+    if busy.len() == 1 { println!("no busy clients") } else { print_columns(&busy) }
 }
 
 /// The memory and the disk of one node, by keyspace and by user.
@@ -230,7 +304,7 @@ fn leaders(keyspace: &KeyspaceHealth) -> String {
 /// How well a keyspace works as a cache, summed over the nodes that respond.
 fn cache(survey: &Survey, name: &str) -> Option<String> {
     let reports = || survey.statuses().filter_map(|status| status.keyspace(name));
-    let eviction = reports().next()?.declaration.eviction()?;
+    let eviction = reports().next()?.declaration.eviction().filter(|eviction| eviction.policy.evicts())?;
     let sum = |count: fn(&LookupStatus) -> u64| -> u64 {
         reports().filter_map(|report| report.lookups.as_ref()).map(count).sum()
     };
@@ -332,7 +406,7 @@ mod tests {
    impact     Its clients must use other nodes. One more failure can stop players.
    fix        systemctl restart quorate    # on n3; if it runs, read its log or repair its network
               quorate member replace n3 http://NEW-HOST:2380    # if the machine is lost
-   guide      docs/operating/health.md#node-down";
+   guide      docs/reference/findings.md#node-down";
         assert_eq!(paragraphs(&health, 1), [expect]);
         assert_eq!(paragraphs(&health, 0), ["1. warning: n3 has not responded for 30 s."]);
     }

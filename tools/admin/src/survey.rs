@@ -1,4 +1,4 @@
-//! Collects the statuses of all members for `quorate status` and `quorate doctor`.
+//! Collects the statuses of all members for `quorate status` and `quorate status --check`.
 //!
 //! **Idea:** the endpoints name the other members, and all are asked at the same time. If a member does not respond,
 //! another one relays its status. A node relays a status for some seconds after its sender has stopped, so a relayed
@@ -6,7 +6,7 @@
 //!
 //! **Invariant:** it draws no conclusion; [`assess`] does.
 
-use crate::api::{Api, ApiRequest, decoded};
+use crate::api::{Api, ApiRequest, NO_LOGIN, WRONG_LOGIN, decoded};
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::StatusCode;
@@ -139,6 +139,13 @@ impl Survey {
         self.statuses().next().is_some()
     }
 
+    /// Fails if nothing is known because a node has refused the login.
+    pub(crate) fn check_login(&self) -> Result<(), Failure> {
+        let mut errors = self.endpoints.iter().filter_map(|endpoint| endpoint.error.as_deref());
+        let refusal = errors.find(|error| is_refused_login(error)).filter(|_| !self.is_known());
+        refusal.map_or(Ok(()), |refusal| Err(Failure::new(refusal)))
+    }
+
     /// Where a member has responded, or else where it has not.
     pub(crate) fn endpoint_of(&self, node: &NodeHealth) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| endpoint.is_of(node))
@@ -217,6 +224,7 @@ pub(crate) async fn keyspaces(connection: &ConnectionArgs) -> Result<Vec<Keyspac
     for endpoint in connection.endpoints() {
         match page::<NodeStatus>(connection, &endpoint, "/v1/status").await {
             Ok(status) => return Ok(status.keyspaces),
+            Err(error) if is_refused_login(&error) => return Err(Failure::new(error)),
             Err(error) => failure = format!("{endpoint}: {error}"),
         }
     }
@@ -240,6 +248,10 @@ async fn page<T: DeserializeOwned>(
     }
 }
 
+fn is_refused_login(error: &str) -> bool {
+    [WRONG_LOGIN, NO_LOGIN].contains(&error)
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Endpoint, Survey, is_newer};
@@ -261,7 +273,7 @@ mod tests {
             let members = vec![MemberStatus { name: "n1".to_owned(), ..Default::default() }];
             let status = NodeStatus { redis_address: Some(redis.to_owned()), members, ..Default::default() };
             let endpoint = Endpoint { endpoint: endpoint.to_owned(), status: Some(status), error: None };
-            let connection = Options::parse_from(["doctor"]).connection;
+            let connection = Options::parse_from(["status"]).connection;
             let survey = Survey::new(vec![endpoint], Vec::new()).with_redis_ports(&connection).await;
             assert!(survey.health.summary.starts_with(expect), "{}", survey.health.summary);
         };

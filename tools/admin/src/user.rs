@@ -5,18 +5,19 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use clap::Subcommand;
 use quorate_client::{Client, pb};
+use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json};
 use quorate_proto::authpb::{KeyspacePermission, UserAddOptions};
 use serde_json::{Value, json};
 
-/// Add, list and change users, and give them home keyspaces
+/// Create, list and change users, and give them home keyspaces
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
-  quorate user add shop --home shop-config --home shop-cache --owner
-  quorate user add ann:PASSWORD --role readers
+  quorate user create shop --home shop-config --home shop-cache --owner
+  quorate user create ann:PASSWORD --role readers
   quorate user list
   quorate user home ann shop-config
 
@@ -33,7 +34,7 @@ pub struct Args {
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    Add(Add),
+    Create(Create),
     /// List the users with their roles and homes
     #[command(after_help = "Example:\n  quorate user list")]
     List,
@@ -86,13 +87,15 @@ enum Command {
     Delete {
         /// Name of the user
         name: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
-/// Add a user
+/// Create a user
 #[derive(clap::Args, Debug)]
-#[command(after_help = "Example:\n  quorate user add shop --home shop --home shop-jobs --owner")]
-struct Add {
+#[command(after_help = "Example:\n  quorate user create shop --home shop --home shop-jobs --owner")]
+struct Create {
     /// Without a password, a random one is printed
     #[arg(value_name = "NAME[:PASSWORD]")]
     login: String,
@@ -124,11 +127,15 @@ impl Args {
                     );
                     return Ok(());
                 }
-                Command::Delete { name } => {
+                Command::Delete { name, confirmation } => {
+                    let roles = cell(&describe(&client, name.clone()).await?["roles"]);
+                    confirmation.ask(&format!(
+                        "User {name} (roles: {roles}) loses its password and all access. Its keys stay."
+                    ))?;
                     delete(&client, &name).await?;
                     return role::deleted("user", &name, self.json);
                 }
-                Command::Add(add) => add.run(&client).await?,
+                Command::Create(add) => add.run(&client).await?,
                 Command::Passwd { login } => {
                     let (name, password, drawn) = credentials(&login)?;
                     let request = pb::AuthUserChangePasswordRequest {
@@ -196,7 +203,7 @@ async fn is_only_owner(client: &Client, name: &str) -> Result<bool, Failure> {
     Ok(true)
 }
 
-impl Add {
+impl Create {
     /// Returns the name, and the password if it is random. After an error, the user does not exist.
     async fn run(self, client: &Client) -> Result<(String, Option<String>), Failure> {
         if self.no_password && self.login.contains(':') {

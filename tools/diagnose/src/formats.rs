@@ -18,7 +18,7 @@ pub enum ReadError {
     Json { spans: u64, source: serde_json::Error },
     #[error("this is neither OTLP nor Jaeger's nor Zipkin's JSON")]
     Format,
-    #[error("the file is compressed; use gunzip -c FILE | quorate diagnose -")]
+    #[error("the file is compressed; use gunzip -c FILE | quorate analyze traces -")]
     Compressed,
 }
 

@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn the_manual_names_every_metric_and_those_of_quorate_exist() {
-        let manual = include_str!("../../../docs/using/diagnosis.md");
+        let manual = include_str!("../../../docs/reference/diagnosis.md");
         let reference = include_str!("../../../docs/reference/metrics.md");
         for name in metric_names() {
             let is_ours = name.starts_with("quorate_") || name.starts_with("etcd_");

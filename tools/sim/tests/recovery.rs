@@ -1,4 +1,4 @@
-//! `quorate recover`: whole runs, and single plans for the states in which a run would lose writes.
+//! `quorate member recover`: whole runs, and single plans for the states in which a run would lose writes.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 

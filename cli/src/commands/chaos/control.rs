@@ -1,11 +1,13 @@
-//! The commands that control a running proxy: `quorate chaos toxic add …`. They also work with Toxiproxy.
+//! The commands that control a running proxy: `quorate chaos toxic create …`. They also work with Toxiproxy.
 
 use super::packets::{DelayArgs, DropArgs};
 use quorate_chaos::{ApiClient, ApiClientError};
+use quorate_command::args::duration;
 use quorate_command::connection::{block_on, url};
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json};
 use serde_json::{Map, Value};
+use std::time::Duration;
 
 #[derive(clap::Subcommand, Debug)]
 pub(super) enum Command {
@@ -15,8 +17,8 @@ pub(super) enum Command {
     List(Server),
     /// Show a proxy with its toxics
     #[command(after_help = "Example:
-  quorate chaos inspect db")]
-    Inspect {
+  quorate chaos show db")]
+    Show {
         proxy: String,
         #[command(flatten)]
         server: Server,
@@ -68,16 +70,16 @@ pub(super) enum Command {
     ///
     /// Needs root rights and the program nft. However this command ends, the packets pass again.
     #[command(after_help = "Examples:
-  quorate chaos drop --port 5432 --percent 30 --for 1m
-  quorate chaos drop --host 10.0.0.7 --host 10.0.0.8
-  unshare -rn sh -c 'ip link set lo up; quorate chaos drop --port 80 --for 10s & ./test.sh'")]
-    Drop(DropArgs),
+  quorate chaos drop-packets --port 5432 --percent 30 --duration 1m
+  quorate chaos drop-packets --host 10.0.0.7 --host 10.0.0.8
+  unshare -rn sh -c 'ip link set lo up; quorate chaos drop-packets --port 80 --duration 10s & ./test.sh'")]
+    DropPackets(DropArgs),
     /// Delay all packets of a network device, without a proxy
     ///
     /// Needs root rights, the program tc, and a kernel with netem.
     #[command(after_help = "Example:
-  quorate chaos delay --device eth0 --delay 100ms --jitter 20ms --for 1m")]
-    Delay(DelayArgs),
+  quorate chaos delay-packets --device eth0 --delay 100ms --jitter 20ms --duration 1m")]
+    DelayPackets(DelayArgs),
     /// Remove all faults, and open all proxies
     #[command(after_help = "Example:
   quorate chaos reset")]
@@ -88,9 +90,9 @@ pub(super) enum Command {
 pub(super) enum Toxic {
     /// Add a fault to a proxy
     #[command(after_help = "Examples:
-  quorate chaos toxic add db --type latency --attribute latency=500 --attribute jitter=100
-  quorate chaos toxic add db --type timeout --upstream --contains 'UPDATE account'
-  quorate chaos toxic add db --type reset_peer --toxicity 0.1 --start-after 10000 --duration 5000
+  quorate chaos toxic create db --type latency --attribute latency=500 --attribute jitter=100
+  quorate chaos toxic create db --type timeout --direction upstream --contains 'UPDATE account'
+  quorate chaos toxic create db --type reset_peer --toxicity 0.1 --start-after 10s --duration 5s
 
 Types and their attributes:
   latency      latency, jitter (ms)
@@ -103,7 +105,7 @@ Types and their attributes:
   limit_data   bytes
   noop         changes nothing, and counts connections and bytes
   corrupt      bytes: about one in this many has a wrong bit")]
-    Add {
+    Create {
         proxy: String,
         /// What happens
         #[arg(short = 't', long = "type", value_name = "TYPE")]
@@ -113,28 +115,25 @@ Types and their attributes:
         name: Option<String>,
         #[command(flatten)]
         settings: Settings,
-        /// Act on data from the client instead of data from the server
-        #[arg(short, long)]
-        upstream: bool,
-        /// Act on data from the server; this is the default
-        #[arg(short, long, conflicts_with = "upstream")]
-        downstream: bool,
+        /// Act on data from the client (upstream), or from the server (downstream)
+        #[arg(long, value_parser = ["upstream", "downstream"], default_value = "downstream")]
+        direction: String,
         /// Act only on data that contain this text
         #[arg(long, value_name = "TEXT")]
         contains: Option<String>,
-        /// Begin after this time, in milliseconds
-        #[arg(long, value_name = "MS")]
-        start_after: Option<u64>,
-        /// End after this time, in milliseconds
-        #[arg(long, value_name = "MS")]
-        duration: Option<u64>,
+        /// Begin after this time
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        start_after: Option<Duration>,
+        /// End after this time
+        #[arg(long, value_name = "TIME", value_parser = duration)]
+        duration: Option<Duration>,
         #[command(flatten)]
         server: Server,
     },
     /// Change attributes or the toxicity of a fault
     #[command(after_help = "Example:
-  quorate chaos toxic update db --toxic-name latency_downstream --attribute latency=1000")]
-    Update {
+  quorate chaos toxic alter db --toxic-name latency_downstream --attribute latency=1000")]
+    Alter {
         proxy: String,
         #[arg(short = 'n', long = "toxic-name", alias = "toxicName", value_name = "NAME")]
         name: String,
@@ -144,10 +143,9 @@ Types and their attributes:
         server: Server,
     },
     /// Remove a fault
-    #[command(visible_alias = "delete")]
     #[command(after_help = "Example:
-  quorate chaos toxic remove db --toxic-name latency_downstream")]
-    Remove {
+  quorate chaos toxic delete db --toxic-name latency_downstream")]
+    Delete {
         proxy: String,
         #[arg(short = 'n', long = "toxic-name", alias = "toxicName", value_name = "NAME")]
         name: String,
@@ -169,7 +167,7 @@ pub(super) struct Settings {
 #[derive(clap::Args, Debug)]
 pub(super) struct Server {
     /// Address of the proxy's API
-    #[arg(long, value_name = "URL", env = "TOXIPROXY_URL", default_value = "http://127.0.0.1:8474")]
+    #[arg(long = "api", value_name = "URL", env = "TOXIPROXY_URL", default_value = "http://127.0.0.1:8474")]
     host: String,
     /// Print JSON
     #[arg(long)]
@@ -232,7 +230,7 @@ impl Command {
     async fn go(&self) -> Result<(), Failure> {
         match self {
             Command::List(server) => server.report(server.client().proxies().await, list),
-            Command::Inspect { proxy, server } => server.report(server.client().proxy(proxy).await, details),
+            Command::Show { proxy, server } => server.report(server.client().proxy(proxy).await, details),
             Command::Create { proxy, listen, upstream, server } => {
                 server.report(server.client().create(proxy, listen, upstream).await, line)
             }
@@ -242,8 +240,8 @@ impl Command {
             }
             Command::Toxic(toxic) => toxic.go().await,
             Command::Effects(server) => server.report(server.client().effects().await, table),
-            Command::Drop(args) => args.go().await,
-            Command::Delay(args) => args.go().await,
+            Command::DropPackets(args) => args.go().await,
+            Command::DelayPackets(args) => args.go().await,
             Command::Reset(server) => {
                 let reset = server.client().reset().await;
                 server.report(reset, |_| "removed all toxics, and opened all proxies".to_owned())
@@ -255,35 +253,33 @@ impl Command {
 impl Toxic {
     async fn go(&self) -> Result<(), Failure> {
         match self {
-            Toxic::Add {
+            Toxic::Create {
                 proxy,
                 kind,
                 name,
                 settings,
-                upstream,
-                downstream: _,
+                direction,
                 contains,
                 start_after,
                 duration,
                 server,
             } => {
                 let mut body = settings.body();
-                let stream = if *upstream { "upstream" } else { "downstream" };
                 let optional = [
                     ("type", Some(Value::from(kind.as_str()))),
-                    ("stream", Some(stream.into())),
+                    ("stream", Some(direction.as_str().into())),
                     ("name", name.clone().map(Value::from)),
                     ("contains", contains.clone().map(Value::from)),
-                    ("start_after", start_after.map(Value::from)),
-                    ("duration", duration.map(Value::from)),
+                    ("start_after", start_after.map(|time| Value::from(time.as_millis() as u64))),
+                    ("duration", duration.map(|time| Value::from(time.as_millis() as u64))),
                 ];
                 let given = optional.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
                 body.extend(given);
                 server.report(server.client().add_toxic(proxy, body.into()).await, describe)
             }
-            Toxic::Update { proxy, name, settings, server } => server
+            Toxic::Alter { proxy, name, settings, server } => server
                 .report(server.client().update_toxic(proxy, name, settings.body().into()).await, describe),
-            Toxic::Remove { proxy, name, server } => {
+            Toxic::Delete { proxy, name, server } => {
                 let removed = server.client().remove_toxic(proxy, name).await;
                 server.report(removed, |_| format!("removed {name} from {proxy}"))
             }

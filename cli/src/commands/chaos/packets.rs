@@ -1,9 +1,9 @@
-//! `quorate chaos drop` and `quorate chaos delay`: faults for all packets, without a proxy.
+//! `quorate chaos drop-packets` and `quorate chaos delay-packets`: faults for all packets, without a proxy.
 
 use quorate_chaos::{Direction, DroppedPackets, PacketFault};
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
-use quorate_command::output::grouped;
+use quorate_command::output::{grouped, print_json};
 use quorate_serve::serving::StopSignals;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -44,8 +44,11 @@ pub(super) struct DelayArgs {
 #[derive(clap::Args, Debug)]
 struct Time {
     /// End after this time [default: when you press Ctrl-C]
-    #[arg(long = "for", value_name = "TIME", value_parser = duration)]
+    #[arg(long = "duration", value_name = "TIME", value_parser = duration)]
     limit: Option<Duration>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
 }
 
 impl DropArgs {
@@ -76,8 +79,8 @@ impl Time {
         let mut stop = StopSignals::listen()?;
         let running = fault.start().await.map_err(failed)?;
         match self.limit {
-            Some(limit) => println!("The fault is active for {limit:?}."),
-            None => println!("The fault is active until you press Ctrl-C."),
+            Some(limit) => eprintln!("The fault is active for {limit:?}."),
+            None => eprintln!("The fault is active until you press Ctrl-C."),
         }
         let over = async {
             match self.limit {
@@ -91,6 +94,7 @@ impl Time {
         }
         match running.end().await.map_err(failed)? {
             Some(0) => Err(Failure::new("no packet was dropped: nobody sent one that matches".to_owned())),
+            dropped if self.json => Ok(print_json(&serde_json::json!({ "dropped": dropped }))?),
             Some(dropped) => {
                 println!("Dropped {} packets.", grouped(dropped));
                 Ok(())

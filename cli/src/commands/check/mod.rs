@@ -1,4 +1,4 @@
-//! `quorate check`: which consistency models a history satisfies.
+//! `quorate analyze history`: which consistency models a history satisfies.
 
 mod checked_file;
 mod streamed;
@@ -38,13 +38,13 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// Quorate's own JSON Lines. Format and model are detected automatically.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate check history.edn
-  quorate check store/*/history.edn
-  quorate check history.jsonl --model queue --level linearizable --html why.html
-  quorate check register.edn --initial 0
-  quorate check big.edn --timeout 10m --memory-limit 16G --json
-  quorate check huge.jsonl --streaming --model set
-  my-test | quorate check -
+  quorate analyze history history.edn
+  quorate analyze history store/*/history.edn
+  quorate analyze history history.jsonl --model queue --level linearizable --html why.html
+  quorate analyze history register.edn --initial 0
+  quorate analyze history big.edn --timeout 10m --memory-limit 16G --json
+  quorate analyze history huge.jsonl --streaming --model set
+  my-test | quorate analyze history -
 
 Exit codes:
   0  every history satisfies the requested level

@@ -1,4 +1,4 @@
-//! `quorate check --streaming`: histories that do not fit into memory.
+//! `quorate analyze history --streaming`: histories that do not fit into memory.
 
 use super::CheckError;
 use quorate_admin::check_limits::Meter;

@@ -1,5 +1,5 @@
-//! `quorate experiment probe`: checks latency and errors of a page. Unlike a single request, this detects one slow
-//! instance.
+//! `quorate chaos experiment probe`: checks latency and errors of a page. Unlike a single request, this detects one
+//! slow instance.
 
 use http::Uri;
 use quorate_chaos::experiment::{Measurement, probe};
@@ -30,6 +30,9 @@ pub(super) struct Args {
     /// Accept any certificate
     #[arg(long)]
     insecure_skip_tls_verify: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
 }
 
 fn page(url: &str) -> Result<Uri, &'static str> {
@@ -42,11 +45,17 @@ fn page(url: &str) -> Result<Uri, &'static str> {
 
 impl Args {
     pub(super) async fn go(self) -> Result<(), Failure> {
-        let Args { url, requests, p99, errors, timeout, insecure_skip_tls_verify: skip_verify } = self;
+        let Args { url, requests, p99, errors, timeout, insecure_skip_tls_verify: skip_verify, json } = self;
         let tls = TlsOptions { skip_verify, ..TlsOptions::default() };
         let Measurement { p99: found, failed_percent } = probe(&url, requests, tls, timeout).await;
         let found_ms = found.as_secs_f64() * 1e3;
-        print_json(&json!({ "requests": requests, "failed_percent": failed_percent, "p99_ms": found_ms }))?;
+        if json {
+            print_json(
+                &json!({ "requests": requests, "failed_percent": failed_percent, "p99_ms": found_ms }),
+            )?;
+        } else {
+            println!("{requests} requests: {failed_percent:.1} % failed, p99 {found_ms:.1} ms");
+        }
         if failed_percent > errors {
             return Err(Failure::new(format!("{failed_percent:.1} % of the requests failed")));
         }

@@ -1,6 +1,7 @@
 //! `quorate kv compact`.
 
 use quorate_client::Client;
+use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 
@@ -11,10 +12,16 @@ pub(super) struct Args {
     /// The oldest revision that stays readable; `quorate kv status` shows the current one
     #[arg(value_parser = clap::value_parser!(i64).range(1..))]
     revision: i64,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 impl Args {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
+        self.confirmation.ask(&format!(
+            "This discards the old values of up to {} revisions. Watches that need them end.",
+            self.revision - 1
+        ))?;
         client.compact(self.revision, true).await?;
         if json {
             return Ok(print_json(&serde_json::json!({ "compacted_revision": self.revision }))?);

@@ -1,5 +1,8 @@
 //! `quorate kv get`.
 
+use quorate_admin::redis_keys::RedisKeys;
+use quorate_command::connection::ConnectionArgs;
+use serde_json::json;
 use std::io::{self, Write};
 
 use clap::ValueEnum;
@@ -14,15 +17,18 @@ use quorate_command::output::{print_json, text};
 
 /// Read keys
 ///
-/// For a single key, prints only the value. For several keys, prints one line for each: key, tab, value.
+/// For a single key, prints only the value. For several keys, prints one line for each: key, tab, value. Redis values
+/// other than strings are printed as JSON.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
   quorate kv get greeting
   quorate kv get --prefix config/ --long
   quorate kv get --prefix \"\" --keys-only --limit 10
-  quorate kv get --prefix jobs/ --count
-  quorate kv get greeting --rev 42 --json")]
+  quorate kv get --prefix jobs/ --count-only
+  quorate kv get cart:17 --keyspace redis
+  quorate kv get --prefix cart: --keyspace redis --keys-only
+  quorate kv get greeting --revision 42 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     keys: KeysArgs,
@@ -31,12 +37,12 @@ pub(crate) struct Args {
     limit: i64,
     /// Read the data of this revision [default: the newest]
     #[arg(long, value_name = "REVISION", default_value = "0", hide_default_value = true)]
-    rev: i64,
+    revision: i64,
     /// Print only keys, not values
     #[arg(long, conflicts_with_all = ["count", "long"])]
     keys_only: bool,
     /// Print only the number of keys
-    #[arg(long)]
+    #[arg(long = "count-only")]
     count: bool,
     /// Also print revisions, version and lease
     #[arg(long, short)]
@@ -50,6 +56,9 @@ pub(crate) struct Args {
     /// Sort in descending order
     #[arg(long)]
     descending: bool,
+    /// The database in a keyspace with Redis data [default: its lowest one]
+    #[arg(long, value_name = "N")]
+    select: Option<u16>,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug)]
@@ -62,8 +71,23 @@ enum Field {
 }
 
 impl Args {
-    pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let response = client.range(self.request()).await?;
+    pub(super) async fn run(
+        self,
+        client: &Client,
+        connection: &ConnectionArgs,
+        json: bool,
+    ) -> Result<(), Failure> {
+        // The server can be any etcd, so only a refusal is a reason to ask for the kind of data.
+        let response = match client.range(self.request()?).await {
+            Err(refusal @ quorate_client::Error::Refused { .. }) => {
+                let data = RedisKeys::find(connection, self.select).await.ok_or(refusal)?;
+                return self.read_redis(&data, json).await;
+            }
+            response => response?,
+        };
+        if self.select.is_some() {
+            return Err(Failure::Usage("--select needs a --keyspace with Redis data".to_owned()));
+        }
         if json {
             return Ok(print_json(&range_json(&response))?);
         }
@@ -89,8 +113,53 @@ impl Args {
         Ok(())
     }
 
-    pub(super) fn request(&self) -> pb::RangeRequest {
-        let Keys { key, range_end } = self.keys.keys();
+    async fn read_redis(&self, data: &RedisKeys, json: bool) -> Result<(), Failure> {
+        let is_ordered =
+            self.keys.range_end.is_some() || self.keys.from_key || self.sort_by.is_some() || self.descending;
+        if is_ordered || self.revision != 0 || self.serializable {
+            return Err(Failure::Usage(
+                "Redis data has no ranges, order or revisions: give a key or --prefix".to_owned(),
+            ));
+        }
+        let start = self.keys.start()?;
+        let limit =
+            usize::try_from(self.limit).ok().filter(|limit| *limit > 0 && !self.count).unwrap_or(usize::MAX);
+        let (keys, more) = if self.keys.single().is_some() {
+            (vec![json!(start)], false)
+        } else {
+            data.scan(start, limit).await?
+        };
+        let entries = data.read(&keys, !self.keys_only && !self.count).await?;
+        if json {
+            let kvs = if self.count { &[] } else { &entries[..] };
+            return Ok(print_json(&json!({ "count": entries.len(), "more": more, "kvs": kvs }))?);
+        }
+        let plain =
+            |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        if self.count {
+            println!("{}", entries.len());
+        } else if self.keys_only {
+            entries.iter().for_each(|entry| println!("{}", plain(&entry.key)));
+        } else if self.keys.single().is_some() && !self.long {
+            println!(
+                "{}",
+                plain(&entries.first().ok_or_else(|| Failure::NoSuchKey(start.to_owned()))?.value)
+            );
+        } else {
+            for entry in &entries {
+                let ttl = entry.ttl_ms.map(|ms| format!(", expires in {ms} ms")).unwrap_or_default();
+                let details = if self.long { format!("\t[{}{ttl}]", entry.kind) } else { String::new() };
+                println!("{}\t{}{details}", plain(&entry.key), plain(&entry.value));
+            }
+        }
+        if more {
+            eprintln!("quorate: there are more keys");
+        }
+        Ok(())
+    }
+
+    pub(super) fn request(&self) -> Result<pb::RangeRequest, Failure> {
+        let Keys { key, range_end } = self.keys.keys()?;
         let target = match self.sort_by {
             None | Some(Field::Key) => SortTarget::Key,
             Some(Field::Version) => SortTarget::Version,
@@ -103,18 +172,18 @@ impl Args {
             (Some(_), false) => SortOrder::Ascend,
             (None, false) => SortOrder::None,
         };
-        pb::RangeRequest {
+        Ok(pb::RangeRequest {
             key,
             range_end,
             limit: self.limit,
-            revision: self.rev,
+            revision: self.revision,
             sort_order: order.into(),
             sort_target: target.into(),
             serializable: self.serializable,
             keys_only: self.keys_only,
             count_only: self.count,
             ..Default::default()
-        }
+        })
     }
 
     fn line(&self, kv: &KeyValue) -> String {

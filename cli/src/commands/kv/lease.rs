@@ -1,20 +1,21 @@
 //! `quorate kv lease`.
 
+use quorate_command::confirmation::Confirmation;
 use std::io::{self, Write};
 
 use clap::Subcommand;
 use quorate_client::{Client, pb};
 use serde_json::json;
 
-use quorate_command::args::lease_id;
+use quorate_command::args::{Period, lease_id};
 use quorate_command::failure::Failure;
-use quorate_command::output::{print_json, text};
+use quorate_command::output::{counted, print_json, text};
 
 /// Manage leases: when a lease expires, its keys are deleted
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
-  quorate kv lease grant 60
+  quorate kv lease grant 60s
   quorate kv lease list")]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -26,11 +27,11 @@ enum Command {
     /// Create a lease, and print its ID
     #[command(after_help = "\
 Examples:
-  quorate kv lease grant 60
-  quorate kv put service/a up --lease $(quorate kv lease grant 60)")]
+  quorate kv lease grant 60s
+  quorate kv put service/a up --lease $(quorate kv lease grant 60s)")]
     Grant {
-        /// Time to live in seconds; each renewal restarts it
-        #[arg(value_parser = clap::value_parser!(i64).range(1..))]
+        /// Time to live, such as 30s; each renewal restarts it
+        #[arg(value_name = "TIME", value_parser = whole_seconds)]
         ttl_s: i64,
         /// ID of the lease [default: chosen by the server]
         #[arg(long, value_parser = lease_id)]
@@ -42,6 +43,8 @@ Examples:
         /// ID of the lease
         #[arg(value_parser = lease_id)]
         id: i64,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Renew a lease until you stop this command
     #[command(after_help = "\
@@ -57,13 +60,13 @@ Examples:
         once: bool,
     },
     /// Print the remaining time of a lease
-    #[command(after_help = "Examples:\n  quorate kv lease ttl 12c8a209cc3ae709 --keys")]
+    #[command(after_help = "Examples:\n  quorate kv lease ttl 12c8a209cc3ae709 --with-keys")]
     Ttl {
         /// ID of the lease
         #[arg(value_parser = lease_id)]
         id: i64,
         /// Also print the keys of the lease
-        #[arg(long)]
+        #[arg(long = "with-keys")]
         keys: bool,
     },
     /// Print the IDs of all leases
@@ -75,7 +78,12 @@ impl Args {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
         match self.command {
             Command::Grant { ttl_s, id } => grant(client, ttl_s, id, json).await,
-            Command::Revoke { id } => {
+            Command::Revoke { id, confirmation } => {
+                if !confirmation.yes
+                    && let keys @ 1.. = client.lease_ttl(id, true).await?.keys.len()
+                {
+                    confirmation.ask(&format!("This deletes {}.", counted(keys, "key", "keys")))?;
+                }
                 client.lease_revoke(id).await?;
                 say(json, &json!({ "id": hex(id), "revoked": true }), "revoked")
             }
@@ -138,4 +146,10 @@ fn hex(id: i64) -> String {
 fn say(json: bool, value: &serde_json::Value, line: &str) -> Result<(), Failure> {
     let printed = if json { print_json(value) } else { writeln!(io::stdout().lock(), "{line}") };
     Ok(printed?)
+}
+
+fn whole_seconds(text: &str) -> Result<i64, &'static str> {
+    let Period::<1000>(time) = text.parse()?;
+    let is_whole = time.subsec_nanos() == 0 && !time.is_zero();
+    is_whole.then_some(time.as_secs().cast_signed()).ok_or("use whole seconds, at least 1s")
 }

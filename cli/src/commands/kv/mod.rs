@@ -1,7 +1,7 @@
 //! `quorate kv`: keys, transactions, watches and leases.
 
 mod compact;
-mod del;
+mod delete;
 mod get;
 mod json;
 mod lease;
@@ -14,15 +14,16 @@ mod watch;
 use clap::Subcommand;
 use quorate_client::Keys;
 
-use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
 
-/// Read, write and watch keys of any etcd v3 server
+/// Read, write and watch etcd keys, and read Redis data
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
   quorate kv put greeting hello
   quorate kv get greeting
+  quorate kv get cart:17 --keyspace redis
   quorate kv watch --prefix jobs/")]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -31,14 +32,14 @@ pub(crate) struct Args {
     #[arg(long, global = true)]
     json: bool,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: InKeyspace,
 }
 
 #[derive(Subcommand, Debug)]
 enum Command {
     Put(put::Args),
     Get(get::Args),
-    Del(del::Args),
+    Delete(delete::Args),
     Txn(txn::Args),
     Watch(watch::Args),
     Lease(lease::Args),
@@ -62,8 +63,8 @@ impl Args {
             })?;
             let outcome = match self.command {
                 Command::Put(args) => args.run(&client, json).await,
-                Command::Get(args) => args.run(&client, json).await,
-                Command::Del(args) => args.run(&client, json).await,
+                Command::Get(args) => args.run(&client, &self.connection, json).await,
+                Command::Delete(args) => args.run(&client, json).await,
                 Command::Txn(args) => args.run(&client, json).await,
                 Command::Watch(args) => args.run(&client, json).await,
                 Command::Lease(args) => args.run(&client, json).await,
@@ -80,33 +81,44 @@ impl Args {
 /// The keys that a command works on.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct KeysArgs {
-    /// The key; with --prefix, the beginning of the keys
-    key: String,
+    /// The key
+    #[arg(required_unless_present = "prefix")]
+    key: Option<String>,
     /// End of the range [KEY, RANGE_END)
     #[arg(conflicts_with_all = ["prefix", "from_key"])]
     range_end: Option<String>,
-    /// Use all keys that start with KEY; an empty KEY means all keys
-    #[arg(long, short)]
-    prefix: bool,
+    /// Use all keys that start with this, or as in etcdctl, with KEY. An empty prefix means all keys
+    #[arg(long, short, num_args = 0..=1, action = clap::ArgAction::Set, value_name = "PREFIX")]
+    prefix: Option<Vec<String>>,
     /// Use all keys that are greater than or equal to KEY
     #[arg(long, conflicts_with = "prefix")]
     from_key: bool,
 }
 
 impl KeysArgs {
-    pub(crate) fn keys(&self) -> Keys {
-        let key = self.key.clone();
-        match &self.range_end {
+    /// The key or the prefix.
+    fn start(&self) -> Result<&str, Failure> {
+        match self.key.iter().chain(self.prefix.iter().flatten()).collect::<Vec<_>>()[..] {
+            [start] => Ok(start),
+            _ => Err(Failure::Usage(
+                "give one prefix, such as --prefix jobs/, or --prefix '' for all keys".to_owned(),
+            )),
+        }
+    }
+
+    pub(crate) fn keys(&self) -> Result<Keys, Failure> {
+        let key = self.start()?.to_owned();
+        Ok(match &self.range_end {
             Some(end) => Keys::range(key, end.clone()),
-            None if self.prefix => Keys::prefix(key),
+            None if self.prefix.is_some() => Keys::prefix(key),
             None if self.from_key => Keys::from(key),
             None => Keys::one(key),
-        }
+        })
     }
 
     /// The key, if the arguments specify a single one.
     pub(crate) fn single(&self) -> Option<&str> {
-        let is_single = self.range_end.is_none() && !self.prefix && !self.from_key;
-        is_single.then_some(&self.key)
+        let is_single = self.range_end.is_none() && self.prefix.is_none() && !self.from_key;
+        self.key.as_deref().filter(|_| is_single)
     }
 }

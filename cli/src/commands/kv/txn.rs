@@ -1,5 +1,6 @@
 //! `quorate kv txn`.
 
+use quorate_command::confirmation::Confirmation;
 use std::io::{self, Read, Write};
 
 use quorate_client::pb::response_op::Response;
@@ -17,7 +18,7 @@ use quorate_command::output::{print_json, text};
 /// conditions, the operations to execute if they hold, and the operations to execute if not.
 ///
 /// A condition is FIELD(KEY) OP VALUE, where FIELD is version, create, mod, value or lease, and OP is =, !=, < or >. An
-/// operation is a command with its options: put, get or del.
+/// operation is a command with its options: put, get or delete.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate kv txn --if 'version(lock) = 0' --then 'put lock me' --else 'get lock'
@@ -42,6 +43,8 @@ pub(crate) struct Args {
     /// Operation to execute if a condition does not hold
     #[arg(long = "else", value_name = "OPERATION")]
     failure: Vec<String>,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 impl Args {
@@ -54,7 +57,15 @@ impl Args {
         } else {
             self.txn_of_options()
         };
-        let response = client.txn(txn.map_err(Failure::Usage)?).await?;
+        let txn = txn.map_err(Failure::Usage)?;
+        let request = pb::TxnRequest::from(txn.clone());
+        let deletes =
+            request.success.iter().chain(&request.failure).filter_map(|operation| match &operation.request {
+                Some(pb::request_op::Request::RequestDeleteRange(delete)) => Some(delete),
+                _ => None,
+            });
+        super::delete::confirm_ranges(client, &deletes.collect::<Vec<_>>(), self.confirmation).await?;
+        let response = client.txn(txn).await?;
         if json {
             return Ok(print_json(&txn_json(&response))?);
         }

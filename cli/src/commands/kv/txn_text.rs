@@ -9,7 +9,7 @@
 use clap::Parser;
 use quorate_client::{Compare, Op, Subject, Txn};
 
-use super::{del, get, put};
+use super::{delete, get, put};
 use quorate_command::args::lease_id;
 
 /// Conditions, and operations for both outcomes.
@@ -77,7 +77,8 @@ fn compare<V>(subject: Subject<V>, operator: &str, value: impl Into<V>) -> Resul
 enum Operation {
     Put(put::Args),
     Get(get::Args),
-    Del(del::Args),
+    #[command(alias = "del")]
+    Delete(delete::Args),
 }
 
 /// Parses an operation such as `put key "a value"`.
@@ -92,8 +93,8 @@ pub(super) fn parse_operation(line: &str) -> Result<Op, String> {
         Operation::Put(args) => {
             args.request().map(Op::from).ok_or_else(|| format!("'{line}': put needs a value"))
         }
-        Operation::Get(args) => Ok(args.request().into()),
-        Operation::Del(args) => Ok(args.request().into()),
+        Operation::Get(args) => args.request().map(Op::from).map_err(|why| format!("'{line}': {why}")),
+        Operation::Delete(args) => args.request().map(Op::from).map_err(|why| format!("'{line}': {why}")),
     }
 }
 

@@ -18,14 +18,14 @@ use quorate_command::output::{print_json, text};
 #[command(after_help = "\
 Examples:
   quorate kv watch --prefix config/
-  quorate kv watch --prefix \"\" --rev 1 --json
+  quorate kv watch --prefix \"\" --revision 1 --json
   quorate kv watch greeting --prev --count 1")]
 pub(crate) struct Args {
     #[command(flatten)]
     keys: KeysArgs,
     /// Start with the changes of this revision [default: with new changes]
     #[arg(long, value_name = "REVISION", default_value = "0", hide_default_value = true)]
-    rev: i64,
+    revision: i64,
     /// Also print the previous value
     #[arg(long)]
     prev: bool,
@@ -43,14 +43,14 @@ pub(crate) struct Args {
 impl Args {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
         let options = WatchOptions {
-            start_revision: self.rev,
+            start_revision: self.revision,
             prev_kv: self.prev,
             without_puts: self.no_put,
             without_deletes: self.no_delete,
             // Otherwise, a watch on quiet keys would reconnect at a compacted revision.
             progress_notify: true,
         };
-        let mut watcher = client.watch(self.keys.keys(), options);
+        let mut watcher = client.watch(self.keys.keys()?, options);
         let mut left = self.count.unwrap_or(u64::MAX);
         while left > 0 {
             for event in watcher.next().await?.events {

@@ -26,10 +26,11 @@ pub(super) fn run(args: &Args) -> Result<ExitReason, Failure> {
     let job = args.drawn.job()?;
     let started = Instant::now();
     let line = progress_line("[{bar:24}] {msg}");
-    let stop = || args.minutes.is_some_and(|minutes| started.elapsed() >= minutes);
-    line.set_length(args.minutes.map_or(plan.seeds.end - plan.seeds.start, |time| time.as_millis() as u64));
-    let summary =
-        campaign::run(&plan, &job, &stop, &|progress| show_progress(&line, progress, args.minutes.is_some()));
+    let stop = || args.duration.is_some_and(|duration| started.elapsed() >= duration);
+    line.set_length(args.duration.map_or(plan.seeds.end - plan.seeds.start, |time| time.as_millis() as u64));
+    let summary = campaign::run(&plan, &job, &stop, &|progress| {
+        show_progress(&line, progress, args.duration.is_some());
+    });
     drop(line);
     let campaign = Campaign { args, plan, summary, took: started.elapsed() };
     let failing = campaign.failing()?;

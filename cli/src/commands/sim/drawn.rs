@@ -10,7 +10,6 @@ use quorate_sim::scenario::MAX_NODES;
 use quorate_sim::{Outcome, Scenario};
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
 
 /// These options are about parts of the product that a single protocol does not have.
 const PRODUCT_ONLY: [&str; 11] = [
@@ -277,18 +276,10 @@ pub(super) fn seeds(text: &str) -> Result<Range<u64>, &'static str> {
     if first < end { Ok(first..end) } else { Err("the second number must be larger than the first") }
 }
 
-/// Minutes, possibly with a fraction.
-pub(super) fn minutes(text: &str) -> Result<Duration, &'static str> {
-    const MINUTE_S: f64 = 60.0;
-    let minutes = text.parse::<f64>().map_err(|_| "use a number of minutes, such as 10 or 0.5")?;
-    Duration::try_from_secs_f64(minutes * MINUTE_S).map_err(|_| "the time must be positive")
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{chosen, minutes, seeds};
+    use super::{chosen, seeds};
     use quorate_sim::draw::FaultClass;
-    use std::time::Duration;
 
     #[test]
     fn ranges_of_seeds_hold_at_least_one() {
@@ -296,14 +287,6 @@ mod tests {
         assert_eq!(seeds("0..18446744073709551615"), Ok(0..u64::MAX));
         for bad in ["3", "3..", "..3", "3..3", "4..3", "a..b", "-1..3"] {
             assert!(seeds(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn minutes_may_have_a_fraction() {
-        assert_eq!(minutes("0.5"), Ok(Duration::from_secs(30)));
-        for bad in ["", "-1", "NaN", "soon"] {
-            assert!(minutes(bad).is_err(), "{bad}");
         }
     }
 

@@ -25,8 +25,18 @@ pub(super) const BAD_INPUT: u8 = 3;
 /// Takes about half a minute.
 const DEFAULT_SEEDS: Range<u64> = 0..200;
 /// A lesson has its own nodes and faults, and only prints text. `Drawn` is the group of all options in that struct.
-const NOT_WITH_LESSON: [&str; 10] =
-    ["Drawn", "minutes", "scenario", "json", "html", "save", "stats", "trace", "require_coverage", "compare"];
+const NOT_WITH_LESSON: [&str; 10] = [
+    "Drawn",
+    "duration",
+    "scenario",
+    "json",
+    "html",
+    "save",
+    "stats",
+    "trace",
+    "require_coverage",
+    "compare",
+];
 
 /// Simulate a whole cluster under faults, and check its consistency guarantees.
 ///
@@ -36,7 +46,7 @@ const NOT_WITH_LESSON: [&str; 10] =
 #[command(after_help = "Examples:
   quorate sim
   quorate sim --seeds 0..5000 --threads 8
-  quorate sim --minutes 10 --faults crash,partition --workload register,locks
+  quorate sim --duration 10m --faults crash,partition --workload register,locks
   quorate sim --seed 17 --html run.html
   quorate sim --seed 17 --trace | less
   quorate sim --scenario quorate-sim-17.toml
@@ -56,14 +66,14 @@ Exit codes:
   3  a file or an argument is invalid")]
 pub(crate) struct Args {
     /// Run a single seed, and show what happened
-    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "minutes", "scenario"])]
+    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "duration", "scenario"])]
     seed: Option<u64>,
     /// Run these seeds, excluding the last one [default: 0..200]
     #[arg(long, value_name = "A..B", value_parser = drawn::seeds, conflicts_with = "scenario")]
     seeds: Option<Range<u64>>,
-    /// Run seeds for this number of minutes
-    #[arg(long, value_name = "M", value_parser = drawn::minutes, conflicts_with = "scenario")]
-    minutes: Option<Duration>,
+    /// Run seeds for this time
+    #[arg(long, value_name = "TIME", value_parser = quorate_command::args::duration, conflicts_with = "scenario")]
+    duration: Option<Duration>,
     /// Run a saved scenario, or a built-in one that --list names; it is minimized only with --save
     #[arg(long, value_name = "FILE|NAME", conflicts_with_all = ["nodes", "new_members", "faults", "workload", "protocol"])]
     scenario: Option<PathBuf>,
@@ -88,16 +98,16 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value_t = 2_000)]
     shrink_runs: u64,
     /// Also print the counters of a single run, and the rare situations that occurred
-    #[arg(long, conflicts_with_all = ["seeds", "minutes", "json"])]
+    #[arg(long, conflicts_with_all = ["seeds", "duration", "json"])]
     stats: bool,
     /// Print every event of the run
-    #[arg(long, conflicts_with_all = ["seeds", "minutes", "json"])]
+    #[arg(long, conflicts_with_all = ["seeds", "duration", "json"])]
     trace: bool,
     /// Exit with code 2 if one of the known rare situations did not occur
     #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true, default_missing_value = "usual")]
     require_coverage: Option<RequiredCoverage>,
     /// Compare the consensus protocols: messages, delays, failures
-    #[arg(long, conflicts_with_all = ["seed", "seeds", "minutes", "scenario", "html", "save", "trace", "protocol"])]
+    #[arg(long, conflicts_with_all = ["seed", "seeds", "duration", "scenario", "html", "save", "trace", "protocol"])]
     compare: bool,
     /// Show when a protocol from the textbooks keeps its guarantee and when it does not, for --seeds or one --seed
     #[arg(long, value_name = "NAME", value_parser = lesson(), conflicts_with_all = NOT_WITH_LESSON)]
@@ -177,13 +187,13 @@ impl Args {
                 let scenario = self.drawn.with_bug(Scenario::from_toml(text).expect("a test runs it"))?;
                 format!("This scenario shows it: {}", drawn::command(&format!("--scenario {bug}"), &scenario))
             }
-            None => "Run more seeds, with --seeds or --minutes.".to_owned(),
+            None => "Run more seeds, with --seeds or --duration.".to_owned(),
         };
         Ok(writeln!(io::stdout(), "The injected bug was not found. {advice}")?)
     }
 
     fn range(&self) -> Range<u64> {
-        match (&self.seeds, self.minutes) {
+        match (&self.seeds, self.duration) {
             (Some(seeds), _) => seeds.clone(),
             (None, Some(_)) => 0..u64::MAX,
             (None, None) => DEFAULT_SEEDS,

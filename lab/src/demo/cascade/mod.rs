@@ -49,8 +49,8 @@ struct Second {
 ///
 /// Two identical shops get the same requests: a gateway, six services, and a database. The query of one service becomes
 /// slow for a while. One shop has timeouts and retries. The other one also has deadlines, a budget for retries, circuit
-/// breakers and limits, as in `quorate gateway`. All queues, timeouts and retries are real. Only the work of a query is
-/// a pause, in this process or in a PostgreSQL database.
+/// breakers and limits, as in `quorate service gateway`. All queues, timeouts and retries are real. Only the work of a
+/// query is a pause, in this process or in a PostgreSQL database.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate demo cascade

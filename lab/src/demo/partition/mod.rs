@@ -49,7 +49,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[command(after_help = "Examples:
   quorate demo partition
   quorate demo partition --latency 200ms --partition 20s
-  quorate demo partition --histories seen && quorate check seen/cart.jsonl")]
+  quorate demo partition --histories seen && quorate analyze history seen/cart.jsonl")]
 pub(super) struct Args {
     /// Round-trip time between regions
     #[arg(long, value_name = "TIME", default_value = "80ms", value_parser = round_trip)]
@@ -60,7 +60,7 @@ pub(super) struct Args {
     /// SVG file for a chart of what clients could do, and how stale their reads were
     #[arg(long, value_name = "FILE", default_value = "quorate-partition.svg")]
     chart: PathBuf,
-    /// Directory for the recorded histories, for `quorate check` [default: not saved]
+    /// Directory for the recorded histories, for `quorate analyze history` [default: not saved]
     #[arg(long, value_name = "DIR")]
     histories: Option<PathBuf>,
     /// Print JSON

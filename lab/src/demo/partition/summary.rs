@@ -97,7 +97,7 @@ impl Summary {
     }
 
     fn verdict(&self) -> String {
-        let mut text = "What the clients saw, checked as `quorate check` does:\n".to_owned();
+        let mut text = "What the clients saw, checked as `quorate analyze history` does:\n".to_owned();
         for (keyspace, checked) in KEYSPACES.iter().zip(&self.checked) {
             let guarantee =
                 keyspace.guarantee.map_or("every visit counts once", quorate_check::level::Level::name);

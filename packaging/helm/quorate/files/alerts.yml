@@ -9,7 +9,7 @@ groups:
           severity: critical
         annotations:
           summary: '{{ $labels.kind }}{{ with $labels.node }}, node {{ . }}{{ end }}{{ with $labels.peer }} to {{ . }}{{ end }}{{ with $labels.keyspace }}, keyspace {{ . }}{{ end }}{{ with $labels.region }}, region {{ . }}{{ end }}'
-          description: '`quorate doctor` says which clients notice it, and prints the fix. See docs/operating/health.md#{{ $labels.kind }}'
+          description: '`quorate status --check` says which clients notice it, and prints the fix. See docs/reference/findings.md#{{ $labels.kind }}'
       - alert: QuorateWarning
         expr: 'max by (job, kind, node, peer, keyspace, region) (quorate_finding{job="quorate",severity="warning"})'
         for: 2m
@@ -17,7 +17,7 @@ groups:
           severity: warning
         annotations:
           summary: '{{ $labels.kind }}{{ with $labels.node }}, node {{ . }}{{ end }}{{ with $labels.peer }} to {{ . }}{{ end }}{{ with $labels.keyspace }}, keyspace {{ . }}{{ end }}{{ with $labels.region }}, region {{ . }}{{ end }}'
-          description: '`quorate doctor` says which clients notice it, and prints the fix. See docs/operating/health.md#{{ $labels.kind }}'
+          description: '`quorate status --check` says which clients notice it, and prints the fix. See docs/reference/findings.md#{{ $labels.kind }}'
       - alert: QuorateClusterDown
         expr: 'sum by (job) (up{job="quorate"}) == 0'
         for: 1m
@@ -57,7 +57,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The relay on {{ $labels.instance }} has put events aside'
-          description: 'The receiver did not accept them. Repair it, then send them again: quorate relay URL --resend-dead'
+          description: 'The receiver did not accept them. Repair it, then send them again: quorate service relay URL --resend-dead'
       - alert: QuorateOutboxKeepsLog
         expr: 'quorate_relay_retained_wal_bytes > 10e9'
         for: 5m

@@ -55,7 +55,7 @@ records the last result. Returns JSON:
 {{- $commands := "" -}}
 {{- $areRemoved := .Values.cluster.membersRemoved -}}
 {{- range untilStep $members $before 1 -}}
-  {{- $commands = printf "%s\n  %s exec %s-0 -- quorate member remove %s-%d" $commands $kubectl $name $name . -}}
+  {{- $commands = printf "%s\n  %s exec %s-0 -- quorate member remove %s-%d --yes" $commands $kubectl $name $name . -}}
   {{- range dig "status" "conditions" list (lookup "v1" "Pod" $namespace (printf "%s-%d" $name .)) -}}
     {{- if and (eq .type "Ready") (eq .status "True") }}{{ $areRemoved = false }}{{ end -}}
   {{- end -}}

@@ -1,5 +1,5 @@
 {{- $key := "quorate/helm-test" }}
-{{- $commands := list (list "kv" "put" $key "ok") (list "kv" "get" $key) (list "kv" "del" $key) (list "member" "list") -}}
+{{- $commands := list (list "kv" "put" $key "ok") (list "kv" "get" $key) (list "kv" "delete" $key) (list "member" "list") -}}
 # `helm test`: writes, reads and deletes a key through the Service.
 apiVersion: v1
 kind: Pod

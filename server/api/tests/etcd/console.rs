@@ -53,12 +53,13 @@ async fn requests_of_the_console_are_no_load_but_their_refusals_count() {
         }
         assert_eq!(counts(), expect, "{headers}");
     }
-    loop {
+    for attempt in 0.. {
         send(address, commands, marker, r#"["SETRANGE","a",2000000,"x"]"#).await;
         let status = send(address, "GET /v1/status", "", "").await.json();
-        if status["keyspaces"][1]["refusals"][0]["cause"] == "memory" {
+        if status["keyspaces"][1]["refusals"][0]["cause"] == "quota" {
             break;
         }
+        assert!(attempt < 1200, "{status}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(counts(), [2, 1]);

@@ -177,7 +177,7 @@ async fn requests_without_a_route_get_an_error_with_a_code() {
 
 const INTRODUCTION: &str = "\
 These are all requests below `/v1`. [HTTP API](../using/http.md) explains logins, consistency and errors. A node serves the same
-description in the format of OpenAPI 3.1 at `/v1/openapi.json`. So does `quorate sidecar`, for its part of the API.
+description in the format of OpenAPI 3.1 at `/v1/openapi.json`. So does `quorate service sidecar`, for its part of the API.
 
 Bodies are JSON. Their types are written like this:
 

@@ -121,6 +121,6 @@ fn no_good_copy(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Findin
             .fix(ACCEPT_LOSS, format!("gives up the writes from the damage on. On each damaged node: {ONCE}")),
         ReplicaDamage::Tables => finding
             .impact("Its requests fail. The damaged files are kept.")
-            .fix(format!("quorate keyspace drop {name} --yes"), "then restore it from a backup"),
+            .fix(format!("quorate keyspace delete {name} --yes"), "then restore it from a backup"),
     })
 }

@@ -1,4 +1,4 @@
-//! The rules, with their thresholds and sentences. `docs/operating/health.md` describes each one.
+//! The rules, with their thresholds and sentences. `docs/reference/findings.md` describes each one.
 
 mod backups;
 mod damage;
@@ -23,7 +23,8 @@ use quorate_node::declaration::DEFAULT_KEYSPACE;
 const REPLACE: &str = "quorate member replace";
 const RECOVER: &str = "quorate snapshot save default.db --keyspace default    # if a majority has lost its disks; \
                        then follow docs/operating/members.md#recover-from-a-lost-majority";
-const RECOVER_SHARDS: &str = "quorate recover NAME... --dry-run    # if these nodes have lost their disks";
+const RECOVER_SHARDS: &str =
+    "quorate member recover NAME... --dry-run    # if these nodes have lost their disks";
 
 type Rule = fn(&Cluster<'_>, &[Keyspace<'_>], &mut Vec<Finding>);
 

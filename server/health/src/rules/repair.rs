@@ -38,7 +38,7 @@ fn explain(reason: &RepairWithheld) -> (String, &'static str, &'static str) {
         RepairWithheld::Outage => (
             "a third or more of the nodes are down".to_owned(),
             "quorate member remove NAME",
-            "for each machine that is lost; start the others. If a shard has no leader, use `quorate recover`",
+            "for each machine that is lost; start the others. If a shard has no leader, use `quorate member recover`",
         ),
         RepairWithheld::AfterOutage => (
             "the wait paused while a third or more of the nodes were down".to_owned(),

@@ -91,7 +91,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     };
     let usage = |limit| format!("it uses {} of {}", bytes(resident), bytes(limit));
     if let Some(max) = max.filter(|_| memory.is_full) {
-        let problem = format!("{name} has reached its maxmemory: {}.", usage(max));
+        let problem = format!("{name} has reached its memory limit: {}.", usage(max));
         let impact =
             format!("{name} refuses writes that add data to {}, with the error OOM.", list(&limited));
         return Some(raise(Finding::new(Kind::MemoryFull, Severity::Critical, problem).impact(impact)));
@@ -104,7 +104,7 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
         return Some(finding);
     }
     let max = max.filter(|max| reaches(resident.saturating_sub(evictable), ALMOST_PERCENT, *max))?;
-    let problem = format!("{name} is near its maxmemory: {}.", usage(max));
+    let problem = format!("{name} is near its memory limit: {}.", usage(max));
     let impact = format!("At the limit, {name} will refuse writes that add data to {}.", list(&limited));
     Some(raise(Finding::new(Kind::MemoryAlmostFull, Severity::Warning, problem).impact(impact)))
 }

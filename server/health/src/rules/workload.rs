@@ -150,7 +150,7 @@ fn hot_key(keyspace: &Keyspace<'_>) -> Option<Finding> {
         .shards(vec![shard])
         .impact("This key is limited by the speed of one shard. More nodes do not help.")
         .fix(
-            "quorate doctor --user root",
+            "quorate status --check --user root",
             "shows the key: split it into several, or cache it in the clients",
         );
     Some(Finding { key: key.clone(), ..finding })

@@ -361,12 +361,12 @@ fn each_fault_gives_its_findings() {
 
 #[test]
 fn each_kind_has_a_case_whole_sentences_and_a_section_in_the_guide() {
-    let guide = include_str!("../../../../docs/operating/health.md");
+    let guide = include_str!("../../../../docs/reference/findings.md");
     let findings: Vec<_> =
         worlds().flat_map(|(world, _)| world.health().with_effects().cloned().collect::<Vec<_>>()).collect();
     assert_eq!(findings.iter().map(|finding| finding.kind).collect::<BTreeSet<_>>(), Kind::ALL.into());
     for finding in findings {
-        let anchor = finding.guide.strip_prefix("operating/health.md#").unwrap();
+        let anchor = finding.guide.strip_prefix("reference/findings.md#").unwrap();
         assert!(guide.contains(&format!("\n### {anchor}\n")), "{anchor}");
         assert!(finding.problem.ends_with('.') && finding.impact.ends_with('.'), "{finding:?}");
         assert!(
@@ -424,7 +424,7 @@ fn members_are_replaced_only_with_a_majority() {
             nodes == 3 && !is_replaced,
             "{fixes}"
         );
-        assert_eq!(fixes.contains("quorate recover"), nodes == 5, "{fixes}");
+        assert_eq!(fixes.contains("quorate member recover"), nodes == 5, "{fixes}");
     }
 }
 

@@ -14,7 +14,7 @@ const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// Findings link to its sections, and the browser may reach no other host.
-const GUIDE: &str = include_str!("../../../../docs/operating/health.md");
+const GUIDE: &str = include_str!("../../../../docs/reference/findings.md");
 
 macro_rules! pages {
     ($($path:literal => $file:literal: $content_type:ident,)*) => {

@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn the_page_lists_what_is_missing() {
-        let page = include_str!("../../../../docs/using/redis.md");
+        let page = include_str!("../../../../docs/reference/redis.md");
         for (why, names) in COMMANDS {
             let row = format!("| {} | {why} |", names.join(", "));
             assert!(page.contains(&row), "the page should have\n{row}");

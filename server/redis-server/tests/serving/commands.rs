@@ -103,7 +103,7 @@ fn is_newer(redis: &mut Connection, name: &[u8]) -> bool {
 
 /// The page about compatibility lists every command of Redis 7.4 that does not exist here.
 pub fn check_missing(redis: SocketAddr, endpoint: SocketAddr) {
-    let page = include_str!("../../../../docs/using/redis.md");
+    let page = include_str!("../../../../docs/reference/redis.md");
     let table = page.split("| missing commands | reason |").nth(1).unwrap().split("\n\n").next().unwrap();
     let listed = table.lines().filter_map(|line| line.split(" | ").next()?.strip_prefix("| "));
     let listed: BTreeSet<&str> = listed.flat_map(|names| names.split(", ")).collect();

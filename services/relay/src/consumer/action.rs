@@ -201,7 +201,7 @@ impl Batch {
     }
 }
 
-/// The message as an event of an outbox, with the headers that `quorate relay` gives it.
+/// The message as an event of an outbox, with the headers that `quorate service relay` gives it.
 fn event(topic: &str, message: &Message) -> Event {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let header = |name: &str| message.header(name).map(text);

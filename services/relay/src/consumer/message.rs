@@ -17,7 +17,7 @@ pub struct Message {
     pub position: String,
     pub key: Option<Bytes>,
     pub value: Bytes,
-    /// For an entry of a stream that `quorate relay` has written, the type of its aggregate and its payload.
+    /// For an entry of a stream that `quorate service relay` has written, the type of its aggregate and its payload.
     pub event: Option<(String, Bytes)>,
     pub headers: Vec<(String, Bytes)>,
     /// When it was written, in milliseconds since 1970.

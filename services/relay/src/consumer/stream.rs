@@ -18,7 +18,7 @@ const WAIT_MS: &[u8] = b"500";
 const COUNT: char = '#';
 /// Before the checksum of the entry, at the end of a position.
 const CHECKSUM: char = '~';
-/// The fields of an entry from `quorate relay`.
+/// The fields of an entry from `quorate service relay`.
 const EVENT_FIELDS: [&str; 4] = ["id", "aggregatetype", "aggregateid", "type"];
 /// How the error begins if a response would be too long.
 const TOO_LONG: &str = "ERR nothing was done";

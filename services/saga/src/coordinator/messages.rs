@@ -74,7 +74,7 @@ pub enum Effect {
 /// Why a request was refused. Nothing was changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
-    #[error("there is no such definition: save it first, with `quorate saga define`")]
+    #[error("there is no such definition: save it first, with `quorate saga definition apply`")]
     UnknownDefinition,
     #[error(
         "an id has up to 128 letters, digits, '-', '_', '.' and ':', and is neither \"definitions\" nor \"choreographies\""
@@ -121,7 +121,9 @@ pub enum Refusal {
     NoSignal(#[from] NoSignal),
     #[error("the saga and its requests need too much memory: use an input with fewer objects and values")]
     TooLarge,
-    #[error("all definitions together would need too much memory: delete some with `quorate saga delete`")]
+    #[error(
+        "all definitions together would need too much memory: delete some with `quorate saga definition delete`"
+    )]
     TooManyDefinitions,
     #[error("the {what} is longer than {max} bytes as JSON")]
     TooLong { what: &'static str, max: usize },

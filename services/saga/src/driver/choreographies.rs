@@ -1,5 +1,5 @@
-//! Instances of choreographies as JSON: `/v1/sagas/choreographies/NAME`, as described in `docs/using/sagas.md`. Events
-//! arrive in the format of CloudEvents.
+//! Instances of choreographies as JSON: `/v1/sagas/choreographies/NAME`, as described in `docs/reference/sagas.md`.
+//! Events arrive in the format of CloudEvents.
 
 use crate::{CHOREOGRAPHIES, Choreography, INSTANCES, Instance, Missing, ObservedEvent};
 use http::{HeaderMap, StatusCode};

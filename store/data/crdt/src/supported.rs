@@ -16,7 +16,7 @@ const TAKE: &str = "two nodes could give the same element to two clients";
 /// With `local_conditions`, these are no reasons.
 const CONDITIONS: [&str; 4] = [FIRST, CHANGING, EDIT, TAKE];
 const WAIT: &str = "only a leader can serve waiting clients in turn: use a linearizable keyspace";
-const RESTORE: &str = "the value may have a type that cannot be merged: use `quorate snapshot load`";
+const RESTORE: &str = "the value may have a type that cannot be merged: use `quorate import`";
 const LONG_BITMAP: &str = "only the first 8388608 bits can be merged: use several keys";
 const FUNCTION: &str = "libraries of functions cannot be merged: use EVAL_RO, or a linearizable keyspace";
 const LIST: &str = "concurrent changes to a list cannot be merged: use a sorted set with times as scores";

@@ -2,8 +2,8 @@
 //! them when it applies the entry, so no entry from any source can violate a rule or stop a node.
 //!
 //! These rules are part of the log format. Members with different versions must agree on them, so a release can change
-//! them only together with a new cluster version (`docs/operating/upgrades.md`). Only front ends check other limits,
-//! such as `--max-txn-ops`, and those can change freely.
+//! them only together with a new cluster version (`docs/internals/compatibility.md`). Only front ends check other
+//! limits, such as `--max-txn-ops`, and those can change freely.
 
 use crate::auth::AuthCommand;
 use crate::request::{

@@ -3,7 +3,7 @@
 //! A [`Dataset`] contains numbered databases with strings, hashes, sets, lists and sorted sets. The leader of a
 //! replicated keyspace [evaluates](Dataset::evaluate) each [`Command`]. The result is a list of [`Effect`]s, which the
 //! log contains and every replica [applies](Dataset::apply). Replies are the same as in Redis 8.8, byte for byte where
-//! Redis is deterministic. `docs/using/redis.md` lists the commands and deviations. ADR 0012 describes who can
+//! Redis is deterministic. `docs/reference/redis.md` lists the commands and deviations. ADR 0012 describes who can
 //! see data before it is committed.
 //!
 //! Effects that were evaluated but never committed are [undone](Dataset::retract). Changes are

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 #[test]
 fn the_page_lists_the_table() {
-    let page = include_str!("../../../../docs/using/redis.md");
+    let page = include_str!("../../../../docs/reference/redis.md");
     let families = [
         ("strings", Group::String),
         ("keys", Group::Generic),

@@ -3,7 +3,7 @@
 //! A data directory contains three things: the [identity](DataDir) of the node, so that no other node uses the
 //! directory; the [write-ahead log](Wal), which all Raft groups share and which makes acknowledged writes durable; and
 //! the [tables](DiskEngine) of the state machines, which lag behind the log and catch up from it.
-//! `docs/operating/data.md` shows the formats.
+//! `docs/internals/storage.md` shows the formats.
 //!
 //! **Invariant:** once [`Wal::sync`] has returned, [`Wal::open`] finds the data again, complete and in order, or says
 //! what is lost. Damage is never repaired silently.

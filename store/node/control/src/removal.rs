@@ -27,7 +27,7 @@ pub enum RemovalRefusal {
     NoMajority,
     #[error(
         "without member {member}, too few replicas would respond to accept writes in {shards}. The member was not \
-         removed. First start the replicas that do not respond: {silent}. If they are lost, use `quorate recover`; \
+         removed. First start the replicas that do not respond: {silent}. If they are lost, use `quorate member recover`; \
          --force only removes the member, and these shards then accept no writes"
     )]
     TooFewReplicas { member: String, shards: String, silent: String },

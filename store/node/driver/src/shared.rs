@@ -470,7 +470,7 @@ pub enum NodeFailure {
     /// A replica differs from its leader. The node no longer serves that keyspace.
     #[error(
         "the data of keyspace {keyspace} on this node differs from the leader's at log index {index}. Keep a copy of its \
-         data directory until you know which data is complete; see docs/operating/health.md#replica-differs"
+         data directory until you know which data is complete; see docs/reference/findings.md#replica-differs"
     )]
     Diverged { keyspace: Arc<str>, index: LogIndex },
     /// All other members were upgraded, and this one was not.

@@ -1,4 +1,4 @@
-//! Decides how shards continue whose majority is lost: the rules of `quorate recover`.
+//! Decides how shards continue whose majority is lost: the rules of `quorate member recover`.
 //!
 //! **Problem:** a shard must continue from the best copy, and never twice, although the command can be interrupted and
 //! the lost nodes can return.

@@ -15,7 +15,7 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct ClusterVersion(pub u32);
 
-/// The version of this release. `docs/operating/upgrades.md` says when it must grow.
+/// The version of this release. `docs/internals/compatibility.md` says when it must grow.
 const RELEASE: u32 = 1;
 
 impl ClusterVersion {

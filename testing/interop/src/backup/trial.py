@@ -145,7 +145,7 @@ def faults(s3):
     for keyspace in ["bank", "views"]:
         for account in ACCOUNTS:
             until(lambda: cluster.client(keyspace).set(account, 100))
-    cluster.run("backup enable s3://backups/faults --key-file key --interval 1m")
+    cluster.run("backup enable s3://backups/faults --encryption-key-file key --interval 1m")
     workers = [threading.Thread(target=transfer, args=(cluster, at, stop, sent, acknowledged)) for at in range(3)]
     stack.callback(stop.set)
     for worker in workers:
@@ -174,12 +174,12 @@ def faults(s3):
     for number, at_ms in enumerate([from_ms, flushed_ms, *random.sample(range(from_ms, flushed_ms), 20)]):
         cluster.run(f"backup restore bank --at {moment(at_ms)} --as copy-{number}")
         check(cluster.client(f"copy-{number}"), at_ms)
-        cluster.run(f"keyspace drop copy-{number} --keep 0s --yes")
+        cluster.run(f"keyspace delete copy-{number} --keep 0s --yes")
     cluster.run("backup verify bank")
     print(f"faults: {len(acknowledged)} transfers, 9 nodes killed, 2 outages of S3: no gap, and 22 moments are right")
     for node in cluster.nodes:
         node.kill()
-    larger = Cluster("five", 5, restore=["s3://backups/faults", "--key-file", "key", "--at", moment(flushed_ms)])
+    larger = Cluster("five", 5, restore=["s3://backups/faults", "--encryption-key-file", "key", "--at", moment(flushed_ms)])
     shards = lambda: [one["shards"] for one in json.loads(larger.run("status --json", check=False))["keyspaces"]]
     until(lambda: all(len(shard["replicas"]) == 3 for all in shards() if len(all) > 1 for shard in all))
     for at in range(5):
@@ -204,7 +204,7 @@ def gap(s3):
 
 
 def speed(_):
-    cluster, enable = Cluster("speed"), "backup enable s3://backups/speed --key-file key"
+    cluster, enable = Cluster("speed"), "backup enable s3://backups/speed --encryption-key-file key"
 
     def cpu_s(command, load):
         cluster.run(command)
@@ -215,7 +215,7 @@ def speed(_):
         return sum(node.cpu_s() for node in cluster.nodes) - before
 
     for name, load in [("50 clients", "-n 100000"), ("pipelines", "-n 1000000 -P 32")]:
-        ratios = [cpu_s(enable, load) / cpu_s("backup disable", load) for _ in range(3)]
+        ratios = [cpu_s(enable, load) / cpu_s("backup disable --yes", load) for _ in range(3)]
         spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
         print(f"speed: CPU time of SET with a backup, {name}: {statistics.median(ratios):.2f} times ({spread})")
     cluster.fill(10**9)

@@ -1,4 +1,4 @@
-"""Runs the same experiments with Chaos Toolkit and with `quorate experiment`. Argument: the binary."""
+"""Runs the same experiments with Chaos Toolkit and with `quorate chaos experiment`. Argument: the binary."""
 
 import json
 import pathlib
@@ -56,7 +56,7 @@ def run(command, text):
 
 for name, text in EXPERIMENTS.items():
     theirs = run([TOOLKIT, "run", "--rollback-strategy=always", "--journal-path=journal.json", "experiment.json"], text)
-    ours = run([QUORATE, "experiment", "experiment.json", "--journal", "journal.json"], text)
+    ours = run([QUORATE, "chaos", "experiment", "experiment.json", "--journal", "journal.json"], text)
     print(f"{name}: {ours}")
     if ours != theirs:
         raise SystemExit(f"{name}: Chaos Toolkit says {theirs}")

@@ -82,7 +82,7 @@ impl Release<'_> {
         let shrink = || self.change("--set replicaCount=3,cluster.membersRemoved=true");
         refused(shrink(), "quorate member remove quorate-3")?;
         for name in ["quorate-3", "quorate-4"] {
-            check(&format!("{name} is removed"), || self.exec(&format!("member remove {name}")))?;
+            check(&format!("{name} is removed"), || self.exec(&format!("member remove {name} --yes")))?;
         }
         check("replicaCount=3 is accepted only then", || shrink().and_then(|_| self.has_voters(3)))?;
         refused(self.change("--set replicaCount=4"), "delete pvc data-quorate-3")
@@ -98,7 +98,7 @@ impl Release<'_> {
                 .split_whitespace()
                 .find(|word| word.starts_with("quorate-2-lost"))
                 .ok_or(members.clone())?;
-            self.exec(&format!("member remove {old} --accept-lost-data"))
+            self.exec(&format!("member remove {old} --yes --accept-lost-data"))
         })?;
         check("a member that has lost its volume is replaced", || {
             contains(&self.kubelet.exec("quorate-2", "kv get greeting")?, "hello")?;

@@ -5,7 +5,7 @@ const COMMENT: &str = "<!-- sh: ";
 const READY_WORDS: [(&str, &str); 6] = [
     ("quorate up", "Ctrl-C stops the cluster"),
     ("quorate serve", "ready"),
-    ("quorate gateway", "serves clients"),
+    ("quorate service gateway", "serves clients"),
     ("quorate chaos", "API listens"),
     ("vault server", "server started"),
     ("kube-apiserver", "Serving securely"),

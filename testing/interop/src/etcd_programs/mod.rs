@@ -2,7 +2,7 @@
 //!
 //! **Problem.** Kubernetes and Vault use more of etcd than the tests of its clients, and old programs contain old
 //! clients. **Idea.** The real servers do their main jobs, even while nodes crash. With `--system etcd`, they do the
-//! same on etcd, to see whose fault a failure is. `docs/using/etcd.md` lists the results.
+//! same on etcd, to see whose fault a failure is. `docs/reference/etcd.md` lists the results.
 
 mod coredns;
 mod grpc;

@@ -61,7 +61,7 @@ impl<'a> Stage<'a> {
     /// The result of reading the first write.
     pub fn is_compacted(&self) -> Result<(), String> {
         let mut get = Command::new(&self.binaries.quorate);
-        match output(get.args(["kv", "get", "x", "--rev", "2", "--endpoints", &self.addresses()])) {
+        match output(get.args(["kv", "get", "x", "--revision", "2", "--endpoints", &self.addresses()])) {
             Err(error) if error.contains("compacted") => Ok(()),
             other => Err(format!("revision 2 can still be read: {other:?}")),
         }

@@ -63,7 +63,7 @@ pub(super) const CASES: [Case; 29] = [
     },
 ];
 
-/// The tests as a Markdown table, which `docs/using/etcd.md` contains.
+/// The tests as a Markdown table, which `docs/reference/etcd.md` contains.
 pub(super) fn table() -> String {
     let mut table = "| test | calls | |\n|---|---|---|\n".to_owned();
     for case in &CASES {
@@ -102,8 +102,8 @@ mod tests {
 
     #[test]
     fn the_page_on_compatibility_shows_the_table() {
-        let page = include_str!("../../../../docs/using/etcd.md");
-        assert!(page.contains(&table()), "docs/using/etcd.md should contain:\n{}", table());
+        let page = include_str!("../../../../docs/reference/etcd.md");
+        assert!(page.contains(&table()), "docs/reference/etcd.md should contain:\n{}", table());
     }
 
     #[test]

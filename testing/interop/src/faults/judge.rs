@@ -1,4 +1,4 @@
-//! Checks histories with `quorate check`, and keeps those with violations.
+//! Checks histories with `quorate analyze history`, and keeps those with violations.
 
 use super::system::Programs;
 use super::workload::Workload;
@@ -72,7 +72,8 @@ pub fn judge(
     let (model, level) = workload.demand();
     let mut command = Command::new(&programs.quorate);
     command.args([
-        "check",
+        "analyze",
+        "history",
         "--json",
         "--model",
         model,
@@ -87,7 +88,10 @@ pub fn judge(
     let output = output.map_err(|source| format!("cannot run the checker: {source}"))?;
     let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let why = || {
-        format!("{level} as {model}: see `quorate check --model {model} --level {level} {}`", path.display())
+        format!(
+            "{level} as {model}: see `quorate analyze history --model {model} --level {level} {}`",
+            path.display()
+        )
     };
     match output.status.code() {
         Some(0) => Ok(Verdict::Holds),

@@ -2,9 +2,9 @@
 //!
 //! **Problem.** The simulator tests the cores; but sockets, disks, processes and clocks only fail realistically in a
 //! real system. **Idea.** Each cell of the matrix fault × workload is a new cluster of processes in network namespaces,
-//! with clients that record every request, and one fault in the middle. `quorate check` checks the history. The
-//! workload itself checks what has no model there (how long a key may outlive its lease, that a watch misses nothing).
-//! etcd goes through the same tests, which shows what is usual, and that the tests demand nothing impossible.
+//! with clients that record every request, and one fault in the middle. `quorate analyze history` checks the history.
+//! The workload itself checks what has no model there (how long a key may outlive its lease, that a watch misses
+//! nothing). etcd goes through the same tests, which shows what is usual, and that the tests demand nothing impossible.
 //! **Invariant.** A request is recorded as failed only if it certainly had no effect, and otherwise as unknown. So
 //! every violation is real.
 

@@ -101,7 +101,7 @@ fn test(dir: &Path, quorate: PathBuf) -> Result<(), String> {
 /// Removes a member, and waits until its node has stopped by itself.
 fn remove(members: &mut Members, at: usize) -> Result<(), String> {
     let name = format!("n{}", at + 1);
-    members.run(&["member", "remove", &name])?;
+    members.run(&["member", "remove", "--yes", &name])?;
     wait(|| if members.lost().contains(&name) { Ok(()) } else { Err(format!("{name} still runs")) })?;
     members.nodes[at].kill();
     Ok(())

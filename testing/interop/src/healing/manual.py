@@ -35,7 +35,7 @@ def follow(section, between=lambda: None):
     unused.discard(section)
     for block in BLOCKS[section]:
         # A reader repeats a command that only looks, until the cluster is ready.
-        until(lambda: sh(block), 30 if block.splitlines()[-1] in ["quorate status", "quorate doctor"] else 0)
+        until(lambda: sh(block), 30 if block.splitlines()[-1] in ["quorate status", "quorate status --check"] else 0)
         between()
 
 
@@ -70,15 +70,27 @@ def production():
     three_machines()
     for step in ["3. Add users", "4. Make backups", "6. Check everything"]:
         follow(f"production: {step}")
+    follow("upgrades: Upgrade node by node")
+    works(hosts(1, 2, 3))
+
+
+def a_single_node():
+    sh(f"scp {ROOT}/packaging/quorate.toml root@10.0.0.1:/etc/quorate/; ssh root@10.0.0.1 'systemctl start --no-block quorate'")
+    until(lambda: sh("quorate kv put key kept"), 30)
+    follow("members: Grow a single node")
+    works(hosts(1))
+    sh("quorate init 10.0.0.1 10.0.0.2; sed -i '/^cluster-token/d' quorate-cluster/*/quorate.toml; quorate member add http://10.0.0.2:2380")
+    sh("scp -r quorate-cluster/n2/* root@10.0.0.2:/etc/quorate/; ssh root@10.0.0.2 'systemctl start quorate'")
+    works(hosts(1, 2))
 
 
 def growing_and_shrinking():
     three_machines()
     follow("members: Add a node")
-    works(hosts(1, 2, 3, 4))
+    works(hosts(1, 2, 3, 4, 5, 6))
     follow("members: Remove a node")
     sh("sed -i 's|https://10.0.0.3:2379,||' quorate-cluster/client.env")
-    works(hosts(1, 2, 4))
+    works(hosts(1, 2, 4, 5, 6))
 
 
 def another_machine():
@@ -138,7 +150,7 @@ def staging():
     follow("members: Make a staging cluster from copied disks")
     works(hosts(1, 2, 3, network=2), "staging", "before-3")
     assert "bucket" not in sh("quorate backup status --json || true", "staging")
-    sh("quorate kv del key", "staging")
+    sh("quorate kv delete key", "staging")
     works(hosts(1, 2, 3))
 
 
@@ -154,7 +166,7 @@ def certificates_and_secrets():
     follow("security: Replacing the secret")
     assert old not in sh("cat machines/*/etc/quorate/peer-secret")
     follow("members: Add a node")
-    works(hosts(1, 2, 3, 4))
+    works(hosts(1, 2, 3, 4, 5, 6))
 
 
 sh(f"""ip link set lo up; ip route add local 10.0.0.0/16 dev lo
@@ -162,7 +174,7 @@ sh(f"""ip link set lo up; ip route add local 10.0.0.0/16 dev lo
     cp -a /etc/. etc 2> /dev/null || true; mkdir -p etc/quorate etc/systemd/system; mount --bind etc /etc
     mount -t tmpfs none /var; mkdir -p /var/lib/quorate /var/backups""")
 os.environ.update(PATH=f"{TOP}/bin:{os.environ['PATH']}", BASH_ENV=f"{HERE}/machines.sh", UNIT=f"{ROOT}/packaging/debian/quorate.service", no_proxy="*")
-CASES = [production, growing_and_shrinking, another_machine, a_new_disk, founded_once, a_new_address, new_addresses, staging, certificates_and_secrets]
+CASES = [production, a_single_node, growing_and_shrinking, another_machine, a_new_disk, founded_once, a_new_address, new_addresses, staging, certificates_and_secrets]
 for case in [case for case in CASES if only in case.__name__]:
     (TOP / case.__name__ / "machines").mkdir(parents=True)
     os.chdir(TOP / case.__name__)

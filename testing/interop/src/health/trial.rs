@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// A timed run watches for this long whether the repair leaves another finding behind.
 const AFTERWARD: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(250);
-const GUIDE: &str = include_str!("../../../../docs/operating/health.md");
+const GUIDE: &str = include_str!("../../../../docs/reference/findings.md");
 
 /// A line of the printed table.
 pub fn row(fault: &str, appears: &str, ends: &str, finding: &str) -> String {
@@ -113,7 +113,7 @@ fn is_shown(fault: &Fault, nodes: &Nodes, health: &Health) -> Outcome {
     for pattern in fault.findings {
         let finding = health.with_effects().find(|finding| matches(pattern, finding));
         let finding = finding.ok_or_else(|| format!("`{pattern}` is missing"))?;
-        let anchor = finding.guide.strip_prefix("operating/health.md#");
+        let anchor = finding.guide.strip_prefix("reference/findings.md#");
         if !anchor.is_some_and(|anchor| GUIDE.contains(&format!("\n### {anchor}\n"))) {
             return Err(format!("there is no section {}", finding.guide));
         }

@@ -110,8 +110,8 @@ def restore_redis(quorate, keys):
         show("Valkey loads its dump", start, "", reader.pid)
         reader.kill()
         start = time.monotonic()
-        command_mib = run_measured(quorate, "snapshot", "load", "large.rdb", "--to", f"127.0.0.1:{node.redis_port}")
-        show("snapshot load", start, command_mib, node.request("pid"))
+        command_mib = run_measured(quorate, "import", "large.rdb", "--to", f"127.0.0.1:{node.redis_port}")
+        show("import", start, command_mib, node.request("pid"))
         cluster.run("backup", "enable", Path("data-backup").resolve())
     restore_backup(quorate, "data")
 

@@ -80,8 +80,8 @@ def run(quorate):
         until(lambda: state(replica, "replica"))
         steps = {
             "a restart of each node": restart_each,
-            "an alter": lambda: as_root("keyspace alter pg --quota-bytes 100mb --level sequential"),
-            "an alter and restarts": lambda: (as_root("keyspace alter pg --level linearizable"), restart_each()),
+            "an alter": lambda: as_root("keyspace alter pg --yes --quota-bytes 100mb --level sequential"),
+            "an alter and restarts": lambda: (as_root("keyspace alter pg --yes --level linearizable"), restart_each()),
             "an undo": lambda: print(as_root(f"backup restore pg --at {early} --in-place --yes")),
         }
         for name, step in steps.items():

@@ -128,7 +128,7 @@ def prepare_restore(cluster, kind):
     at = moment()
     cluster.locks.hand_over()
     Client(node).send(["RENAME", "deleted", "created"])
-    cluster.run(*"kv del key: --prefix".split())
+    cluster.run(*"kv delete key: --prefix --yes".split())
     what = {"restore": "data --as other", "undo": "data --in-place --exclude log: --yes", "revert": "default --in-place --yes"}
     return f"backup restore {what[kind]} --at {at}"
 
@@ -150,13 +150,13 @@ def prepare(cluster, kind):
     if kind == "replace":
         new = cluster.launched.add()
         cluster.nodes.remove(followers[0])
-        return f"member replace {followers[0].name} http://{new.peer}", new
+        return f"member replace {followers[0].name} http://{new.peer} --yes", new
     if kind == "recover":
         cluster.run(*"keyspace create placed --level linearizable --data redis --replicas 3 --shards 8".split())
         for node in followers[:2]:
             node.kill()
             cluster.nodes.remove(node)
-        command = f"recover {followers[0].name} {followers[1].name}"
+        command = f"member recover {followers[0].name} {followers[1].name}"
         assert json.loads(until(lambda: cluster.run(*command.split(), "--dry-run", "--json")))["shards"]
         return f"{command} --yes", None
     commands = {

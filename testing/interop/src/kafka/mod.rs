@@ -1,10 +1,10 @@
 //! `cargo xtask kafka`: scores go from a database through Kafka into a leaderboard, while all programs on the way are
 //! killed.
 //!
-//! **Idea.** Some game servers write their scores to Kafka. Others write them into an outbox table, and `quorate relay`
-//! publishes them. `quorate consume` adds all of them to a leaderboard on three nodes. In turn, the relay, a broker,
-//! the consumer and a node are lost. Kafka's clients use TLS and a login. Meanwhile, sagas call a service over two
-//! other topics.
+//! **Idea.** Some game servers write their scores to Kafka. Others write them into an outbox table, and `quorate
+//! service relay` publishes them. `quorate service consume` adds all of them to a leaderboard on three nodes. In turn,
+//! the relay, a broker, the consumer and a node are lost. Kafka's clients use TLS and a login. Meanwhile, sagas call a
+//! service over two other topics.
 //!
 //! **Invariants.** In the end, each player has exactly the sum of their scores. All events of a player are in the
 //! partition that a Java client would choose. Each saga has ended as its reply says.
@@ -80,7 +80,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let nodes = Supervisor::start(cluster, DOWNTIME);
     let database = postgres_database().ok_or("PostgreSQL is not installed")?;
     let mut pipeline = Pipeline { binary, data, database, brokers, nodes };
-    pipeline.sql(&output(Command::new(&pipeline.binary).args(["relay", "--print-sql"]))?)?;
+    pipeline.sql(&output(Command::new(&pipeline.binary).args(["service", "relay", "--print-sql"]))?)?;
     pipeline.command(&["LB.CREATE", "weekly", "MERGE", "sum"]);
     pipeline.define_saga()?;
     pipeline.run_with_faults()?;
@@ -152,7 +152,7 @@ impl Pipeline {
 
     fn start(&self, name: &str, arguments: &[&str]) -> Process {
         let mut command = Command::new(&self.binary);
-        command.arg(name).arg("--cacert").arg(self.data.join("tls/ca.pem")).args(arguments);
+        command.args(["service", name]).arg("--cacert").arg(self.data.join("tls/ca.pem")).args(arguments);
         Process::start(&mut command, &self.data.join(format!("{name}.log")))
     }
 
@@ -190,7 +190,7 @@ impl Pipeline {
         );
         let file = self.data.join("order.toml");
         write(&file, definition).map_err(|error| error.to_string())?;
-        self.saga(&["define", &file.to_string_lossy()])
+        self.saga(&["definition", "apply", &file.to_string_lossy()])
     }
 
     fn start_saga(&self, amount: usize, more: &[&str]) -> Result<String, String> {

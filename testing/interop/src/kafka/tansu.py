@@ -1,4 +1,4 @@
-"""`quorate relay` and `quorate consume` with tansu, a broker that keeps its messages in SQLite.
+"""`quorate service relay` and `quorate service consume` with tansu, a broker that keeps its messages in SQLite.
 
 The arguments are the programs quorate and tansu, a directory, the URL of an empty database, and a Redis port.
 Each message has a number. In the end, the consumers must have exactly what librdkafka reads from the topic.
@@ -75,7 +75,7 @@ def start_broker():
 
 
 def consume(name, *action):
-    return start(name, quorate, "consume", url, "--name", name, "--to", f"redis://127.0.0.1:{redis_port}", *action)
+    return start(name, quorate, "service", "consume", url, "--name", name, "--to", f"redis://127.0.0.1:{redis_port}", *action)
 
 
 def write(count, partition, codec="none", **fields):
@@ -134,8 +134,8 @@ new_only = ["--new-only", "RPUSH", "new", "{value.n}"]
 consume("all", "RPUSH", "all", "{value.n}")
 consume("post", "--dead-letters", "dead", "--post", f"http://127.0.0.1:{service.server_port}/")
 new = consume("new", *new_only)
-sql(subprocess.check_output([quorate, "relay", "--print-sql"], text=True))
-start("relay", quorate, "relay", database, "--to", url)
+sql(subprocess.check_output([quorate, "service", "relay", "--print-sql"], text=True))
+start("relay", quorate, "service", "relay", database, "--to", url)
 until("--new-only has begun", lambda: len(data.keys("quorate:consumer:new:*")) == 2)
 
 for batches, codec in enumerate(CODECS, 1):

@@ -174,7 +174,7 @@ def main():
     stores |= {"PostgreSQL": ["--database", options.database]} if options.database else {}
     for name, store in stores.items():
         sidecar = f"127.0.0.1:{launcher.free_port()}"
-        start(f"{name}.log", "are served at", "sidecar", "--listen", sidecar, "--saga-hosts", "none.invalid", *store)
+        start(f"{name}.log", "are served at", "service", "sidecar", "--listen", sidecar, "--saga-hosts", "none.invalid", *store)
         prepare(f"http://{sidecar}")
         attack(f"sidecar on {name}", f"http://{sidecar}", [])
     # It comes last, because it can drop what the others need.

@@ -1,7 +1,7 @@
 //! Sorts the differences between Quorate and Redis into documented ones and unexpected ones.
 //!
 //! `known.txt` says how each documented difference shows in the tests. **Invariant:** each of its headings is a row of
-//! the table of differences in `docs/using/redis.md`.
+//! the table of differences in `docs/reference/redis.md`.
 
 use crate::redis_cluster::Kind;
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn each_known_difference_is_a_row_of_the_documented_table() {
-        let page = std::fs::read_to_string(xtask::repository().join("docs/using/redis.md")).unwrap();
+        let page = std::fs::read_to_string(xtask::repository().join("docs/reference/redis.md")).unwrap();
         let table = page.split("\n## ").find(|section| section.starts_with("Differences\n")).unwrap();
         for (row, signs) in rows(KNOWN, Kind::Sharded) {
             assert!(table.contains(&format!("\n| {row} |")), "{row}");

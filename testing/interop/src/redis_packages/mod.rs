@@ -3,7 +3,7 @@
 //! **Problem.** Locks, rate limiters and job queues need more of Redis than their own tests show. **Idea.** Each
 //! library does its main job once, in `packages.py` or `packages.js`; some also while the leader is killed.
 //! Before them, the clients of Redis Cluster in `cluster.py` and `cluster.js` use a cluster that redirects them.
-//! `docs/using/redis.md` lists the results.
+//! `docs/reference/redis.md` lists the results.
 
 pub mod jobs;
 

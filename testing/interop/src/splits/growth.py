@@ -151,4 +151,4 @@ with Cluster(options.quorate, *flags.split()) as cluster:
     outcomes = collections.Counter(event.get("error", "ok") for event in history if event["type"] != "invoke")
     report(f"transactions: {dict(outcomes)}")
     assert outcomes["ok"] > 0.9 * outcomes.total()
-    print(run(options.quorate, "check", "history.jsonl", "--level", "strict-serializable"))
+    print(run(options.quorate, "analyze", "history", "history.jsonl", "--level", "strict-serializable"))

@@ -4,8 +4,8 @@ use super::archive::{Archive, POLL_INTERVAL};
 use super::options::{Access, Context};
 use super::status;
 use crate::api::repeated;
-use crate::keyspace::confirm;
 use quorate_command::args::duration;
+use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_health::NodeStatus;
 use quorate_health::text::time;
@@ -23,7 +23,7 @@ const REPORT_TIME: Duration = Duration::from_secs(3);
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate backup enable s3://backups/production --keep 7d
-  quorate backup enable s3://backups/production --s3-endpoint https://s3.example.com --key-file backup.key
+  quorate backup enable s3://backups/production --s3-endpoint https://s3.example.com --encryption-key-file backup.key
   quorate backup enable /mnt/backups
 
 All nodes must see the same directory. If AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are set here, the cluster stores them. Otherwise, each node uses its own environment, or the role of its instance or pod. Keep a copy of the key outside of the cluster.
@@ -42,9 +42,8 @@ pub(crate) struct Args {
     /// Do not wait for the first snapshots
     #[arg(long)]
     no_wait: bool,
-    /// Do not ask before shortening --keep
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     #[command(flatten)]
     access: Access,
 }
@@ -58,11 +57,11 @@ impl Args {
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
         let keep_s = self.keep.map_or(keep_s, seconds);
         let interval_s = self.interval.map_or(interval_s, seconds);
-        if keep_s < begun.keep_s && !self.yes {
+        if keep_s < begun.keep_s {
             let [was, now] = [begun.keep_s, keep_s].map(|seconds| time(u64::from(seconds) * 1000));
             let effect =
                 format!("This shortens the retention from {was} to {now}. The nodes delete older moments.");
-            confirm(&format!("{effect}\nContinue? [y/N] "), &["y", "Y", "yes"])?;
+            self.confirmation.ask(&effect)?;
         }
         let request =
             json!(BackupRequest { destination: self.access.destination(&self.url)?, keep_s, interval_s });
@@ -102,13 +101,30 @@ fn reported_failure(context: &Context) -> Option<String> {
     Some(format!("The backup fails on {node}: {error}."))
 }
 
-pub(super) fn disable(context: &Context) -> Result<(), Failure> {
-    let Context { runtime, api, .. } = context;
-    let before: BackupInfo = runtime.block_on(api.get("/v1/backup"))?;
-    runtime
-        .block_on(repeated(async || api.send::<BackupInfo>("/v1/backup/disable", Some(&json!({}))).await))?;
-    let text = before.url.as_ref().map_or("the cluster has no continuous backup".to_owned(), |url| {
-        format!("the backup has stopped; its objects stay, and can be read with --from {url}")
-    });
-    context.print(&text, &json!({ "url": before.url }))
+/// Stop backing up all keyspaces. The objects stay, and nothing deletes them
+#[derive(clap::Args, Debug)]
+#[command(after_help = "Example:\n  quorate backup disable")]
+pub(crate) struct Disable {
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+impl Disable {
+    pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
+        let Context { runtime, api, .. } = context;
+        let before: BackupInfo = runtime.block_on(api.get("/v1/backup"))?;
+        if before.url.is_some() {
+            let keyspaces = runtime.block_on(api.list())?.keyspaces.len();
+            self.confirmation.ask(&format!(
+                "This stops the backup of all {keyspaces} keyspaces. Later moments can never be restored."
+            ))?;
+        }
+        runtime.block_on(repeated(async || {
+            api.send::<BackupInfo>("/v1/backup/disable", Some(&json!({}))).await
+        }))?;
+        let text = before.url.as_ref().map_or("the cluster has no continuous backup".to_owned(), |url| {
+            format!("the backup has stopped; its objects stay, and can be read with --from {url}")
+        });
+        context.print(&text, &json!({ "url": before.url }))
+    }
 }

@@ -17,29 +17,24 @@ const SAME_FLUSH_MS: i64 = 1000;
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate backup log redis
-  quorate backup log redis --key cart:17
-  quorate backup log default --key /config/limits --since '3d ago'
+  quorate backup log redis cart:17
+  quorate backup log default /config/limits --since '3d ago'
 
-A restore to a listed time shows the data just before that change. With etcd keys and without --key, the list has the revisions that deleted several keys.")]
+A restore to a listed time shows the data just before that change. With etcd keys and without KEY, the list has the revisions that deleted several keys.")]
 pub(crate) struct Args {
     /// A linearizable or sequential keyspace
     keyspace: String,
     /// Also list the changes of this key, in any database
-    #[arg(long)]
     key: Option<OsString>,
     /// Only changes from this time on
-    #[arg(long, value_name = "TIME", default_value = "1d ago", value_parser = moment::parse)]
+    #[arg(long, value_name = "MOMENT", default_value = "1d ago", value_parser = moment::parse)]
     since: i64,
     /// Only changes before this time
-    #[arg(long, value_name = "TIME", value_parser = moment::parse)]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     until: Option<i64>,
     /// List at most this many changes: the newest ones
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
-    /// Private key of the client certificate; other commands call it --key
-    #[arg(id = "client_key", long = "cert-key", global = true, env = "QUORATE_KEY", value_name = "FILE")]
-    #[arg(requires = "client_cert", help_heading = "TLS")]
-    _client_key: Option<std::path::PathBuf>,
     #[command(flatten)]
     origin: Origin,
 }

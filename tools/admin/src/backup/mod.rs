@@ -13,7 +13,7 @@ mod verify;
 
 use clap::Subcommand;
 use options::Context;
-use quorate_command::connection::ConnectionArgs;
+use quorate_command::connection::Connected;
 use quorate_command::failure::Failure;
 
 /// Back up the cluster continuously, and restore any moment
@@ -22,7 +22,7 @@ use quorate_command::failure::Failure;
 #[command(after_help = "Examples:
   quorate backup enable s3://backups/production --keep 7d
   quorate backup status
-  quorate backup log redis --key cart:17
+  quorate backup log redis cart:17
   quorate backup restore redis --at '2026-12-26 14:03:10' --in-place
   quorate backup verify
 
@@ -30,37 +30,29 @@ These commands need the role root if access control is enabled. With --from, the
 pub struct Args {
     #[command(subcommand)]
     command: Command,
-    /// Print JSON instead of text
-    #[arg(long, global = true)]
-    json: bool,
-    #[command(flatten)]
-    connection: ConnectionArgs,
 }
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    Enable(enable::Args),
-    /// Stop backing up. The objects stay, and nothing deletes them
-    #[command(after_help = "Example:\n  quorate backup disable")]
-    Disable,
-    Status(status::Args),
-    Log(log::Args),
-    Restore(restore::Args),
+    Enable(Connected<enable::Args>),
+    Disable(Connected<enable::Disable>),
+    Status(Connected<status::Args>),
+    Log(Connected<log::Args>),
+    Restore(Connected<restore::Args>),
     RestoreCluster(restore_cluster::Args),
-    Verify(verify::Args),
+    Verify(Connected<verify::Args>),
 }
 
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
-        let context = &Context::new(&self.connection, self.json)?;
         match self.command {
-            Command::Enable(args) => args.run(context),
-            Command::Disable => enable::disable(context),
-            Command::Status(args) => args.run(context),
-            Command::Log(args) => args.run(context),
-            Command::Restore(args) => args.run(context),
-            Command::RestoreCluster(args) => args.run(context),
-            Command::Verify(args) => args.run(context),
+            Command::Enable(call) => call.args.run(&Context::new(&call.connection, call.json)?),
+            Command::Disable(call) => call.args.run(&Context::new(&call.connection, call.json)?),
+            Command::Status(call) => call.args.run(&Context::new(&call.connection, call.json)?),
+            Command::Log(call) => call.args.run(&Context::new(&call.connection, call.json)?),
+            Command::Restore(call) => call.args.run(&Context::new(&call.connection, call.json)?),
+            Command::RestoreCluster(args) => args.run(),
+            Command::Verify(call) => call.args.run(&Context::new(&call.connection, call.json)?),
         }
     }
 }

@@ -44,7 +44,7 @@ impl Context {
 #[derive(clap::Args, Debug)]
 pub(super) struct Access {
     /// File with the key that the backup is encrypted with, such as the output of `openssl rand -hex 32`
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "encryption-key-file", value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// URL of an S3 server other than Amazon's [default: $AWS_ENDPOINT_URL]
     #[arg(long, value_name = "URL")]
@@ -113,7 +113,7 @@ impl Origin {
         let Access { key_file, s3_endpoint, s3_region } = &self.access;
         if self.from.is_none() && (key_file.is_some() || s3_endpoint.is_some() || s3_region.is_some()) {
             return Err(Failure::Usage(
-                "--key-file and --s3-* need --from: the cluster has its own settings".to_owned(),
+                "--encryption-key-file and --s3-* need --from: the cluster has its own settings".to_owned(),
             ));
         }
         self.from.as_ref().map(|url| self.access.destination(url)).transpose()

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use clap::ArgGroup;
 use clap::builder::NonEmptyStringValueParser;
 use quorate_archive::ReadError;
+use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
 use quorate_management::{BackupInfo, JobInfo};
@@ -47,7 +48,7 @@ pub(crate) struct Args {
     /// The name that the keyspace had then
     keyspace: String,
     /// The moment, in local time unless it has an offset [default: the newest one]
-    #[arg(long, value_name = "TIME", value_parser = moment::parse, group = "moment")]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse, group = "moment")]
     at: Option<i64>,
     /// Restore etcd keys up to and including this revision
     #[arg(long, group = "moment")]
@@ -70,9 +71,8 @@ pub(crate) struct Args {
     /// With --in-place: leave the keys with this prefix as they are; can be repeated
     #[arg(long, value_name = "PREFIX", conflicts_with_all = ["new_name", "to_file"], value_parser = NonEmptyStringValueParser::new())]
     exclude: Vec<String>,
-    /// Do not ask
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     #[command(flatten)]
     origin: Origin,
 }
@@ -192,7 +192,7 @@ impl Args {
     ) -> Result<(Report, JobInfo), Failure> {
         let plans = |len_bytes| {
             let mut plan = Plan::new(format!("the backup of {what}"), wanted, merge.clone(), len_bytes)?;
-            plan.request.load.is_approved = self.yes || !self.in_place;
+            plan.request.load.is_approved = self.confirmation.yes || !self.in_place;
             plan.request.keeps_rights = wanted.name == self.keyspace;
             Ok::<_, Failure>(vec![plan])
         };
@@ -242,7 +242,7 @@ impl Args {
             return "without a continuous backup, this cannot be undone".to_owned();
         } else if !has_backup || !level.has_leader() {
             return format!(
-                "to undo this: within a day, drop {name}, and run `quorate keyspace undrop {name} --id {}`",
+                "to undo this: within a day, drop {name}, and run `quorate keyspace undelete {name} --id {}`",
                 id.0
             );
         }

@@ -8,6 +8,7 @@ use crate::snapshot::file_name;
 use crate::snapshot::restore::{CLUSTER_BUMP, HOW_TO_START, NewNode, Revisions, Source, Sources};
 use quorate_archive::ArchivedKeyspace;
 use quorate_backup::{Backup, ValueFile};
+use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
 use quorate_driver::restore_notifications;
@@ -32,7 +33,7 @@ pub(crate) struct Args {
     /// s3://BUCKET/PATH, or a directory
     url: String,
     /// The moment, in local time unless it has an offset [default: the newest one of each keyspace]
-    #[arg(long, value_name = "TIME", value_parser = moment::parse)]
+    #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     at: Option<i64>,
     /// Continue despite gaps and lost objects. Such a keyspace gets its last intact moment, or starts empty
     #[arg(long)]
@@ -43,6 +44,9 @@ pub(crate) struct Args {
     /// The cluster to restore, if copies of one have written to this path. The error lists them
     #[arg(long, value_name = "ID")]
     branch: Option<String>,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     node: NewNode,
     #[command(flatten)]
@@ -50,7 +54,8 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let context = &Context::new(&ConnectionArgs::default(), self.json)?;
         self.node.config()?;
         let archive =
             Archive::open(context, Some(self.access.destination(&self.url)?), self.branch.as_deref())?;

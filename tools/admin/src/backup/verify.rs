@@ -15,7 +15,7 @@ use serde_json::json;
 #[command(after_help = "Examples:
   quorate backup verify
   quorate backup verify redis --newest
-  quorate backup verify --from s3://backups/production --key-file backup.key
+  quorate backup verify --from s3://backups/production --encryption-key-file backup.key
 
 The exit code is 1 if something cannot be restored. Snapshots of causal and eventual keyspaces have checksums, but no state hash. After damage, repeat `quorate backup enable`: it takes new snapshots.")]
 pub(crate) struct Args {

@@ -3,6 +3,7 @@
 mod changes;
 mod cluster;
 mod etcd;
+mod files;
 mod follow;
 mod primary;
 mod redis;
@@ -14,27 +15,30 @@ mod translate;
 use crate::job::interrupted;
 use crate::load::redis_port::LoadOptions;
 use quorate_command::args::tcp_address;
-use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
 use source::{Kind, Source, SourceTls};
 use std::cell::Cell;
+use std::path::{Path, PathBuf};
 
-/// Import the data of a running Redis, Valkey or etcd, and follow its changes
+/// Import dump files, or the data of a running Redis, Valkey or etcd with its changes
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate import redis://10.0.0.5:6379 --to 127.0.0.1:6379 --follow
   quorate import redis://:password@10.0.0.5 --to 10.0.0.1:6379,10.0.0.2:6379
   quorate import etcd://10.0.0.5:2379 --to 127.0.0.1:2379 --follow
+  quorate import dump.rdb --keyspace cache
 
 To move with a short pause: start the command with --follow and wait for \"caught up\". Stop the clients that write to the source, and press Ctrl-C (or send SIGTERM). The command applies the last changes, and compares both sides. When it has printed \"done\", point the clients to the new address. They see no imported key before that.
 
 If the source is a node of a Redis Cluster, the command imports from all primaries. A Redis that refuses replicas is scanned, so its writers must be stopped first. With --follow, this command needs memory for all Redis data. The source is never changed.")]
-pub struct Args {
+pub struct Command {
     /// redis://HOST:PORT, valkey://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed;
-    /// rediss://, valkeys:// and etcds:// use TLS. /N after the port selects one database
-    source: Source,
+    /// rediss://, valkeys:// and etcds:// use TLS. /N after the port selects one database. Or dump files (RDB): for a Redis Cluster, one of each primary
+    #[arg(value_name = "URL|FILE", required = true)]
+    sources: Vec<String>,
     /// Addresses of nodes that get the data, comma-separated [default: 127.0.0.1:6379 for Redis, --endpoints for etcd]
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
     to: Vec<String>,
     /// Apply changes of the source until this command is stopped
     #[arg(long)]
@@ -47,11 +51,44 @@ pub struct Args {
     #[command(flatten)]
     source_tls: SourceTls,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: InKeyspace,
+}
+
+impl Command {
+    pub fn run(self) -> Result<(), Failure> {
+        if let [url] = &self.sources[..]
+            && url.contains("://")
+        {
+            let source =
+                url.parse().map_err(|why| Failure::Usage(format!("the source is invalid: {why}")))?;
+            let Command { to, follow, no_compare, options, source_tls, connection, .. } = self;
+            return Args { source, to, follow, no_compare, options, source_tls, connection }.run();
+        }
+        let paths: Vec<PathBuf> = self.sources.iter().map(PathBuf::from).collect();
+        if self.follow
+            || self.sources.iter().any(|source| source.contains(':') && !Path::new(source).exists())
+        {
+            return Err(Failure::Usage(
+                "name either one server, such as redis://HOST:PORT, or files without --follow".to_owned(),
+            ));
+        }
+        files::import(&self, &paths)
+    }
+}
+
+/// A [`Command`] whose source is a server.
+struct Args {
+    source: Source,
+    to: Vec<String>,
+    follow: bool,
+    no_compare: bool,
+    options: LoadOptions,
+    source_tls: SourceTls,
+    connection: InKeyspace,
 }
 
 impl Args {
-    pub fn run(&self) -> Result<(), Failure> {
+    fn run(&self) -> Result<(), Failure> {
         match self.source.kind {
             Kind::Redis => block_on(redis::import(self)),
             Kind::Etcd if self.options.skip_unsupported || self.options.replace => {

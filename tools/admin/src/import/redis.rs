@@ -15,7 +15,7 @@ use quorate_command::output::progress_line;
 use quorate_redis_client::JoinError;
 
 /// The usual address for Redis clients.
-const USUAL_ADDRESS: &str = "127.0.0.1:6379";
+pub(super) const USUAL_ADDRESS: &str = "127.0.0.1:6379";
 
 /// Copies the data of the source, and optionally follows its changes.
 ///
@@ -38,7 +38,7 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
         }
     };
     check_complete(&primaries).await?;
-    let port = RedisPort { addresses, connection: &args.connection, replaces: args.options.replace };
+    let port = RedisPort::new(addresses, &args.connection, args.options);
     let destination = port.find_cluster().await?;
     let source = format!("Redis at {}", args.source.addresses[0]);
     let mut report = match (args.follow, &destination) {

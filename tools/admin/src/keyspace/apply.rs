@@ -1,8 +1,9 @@
 //! `quorate keyspace apply`: makes the cluster match a file.
 
-use super::confirm;
+use super::impact::Impact;
 use super::wait::Wait;
 use crate::api::Api;
+use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
 use quorate_management::{KeyspaceInfo, KeyspaceList};
@@ -21,15 +22,14 @@ use std::path::PathBuf;
   quorate keyspace apply /etc/quorate/quorate.toml --yes
 
 The command checks the whole file, prints what would change and which guarantees get weaker, and asks. A setting that a declaration leaves out returns to its default. A keyspace that the file leaves out stays as it is: the command never drops one. You can repeat it.")]
-pub(crate) struct Args {
+pub struct Args {
     /// A TOML file with `[[keyspace]]` declarations. It can have other settings of `quorate serve`
     file: PathBuf,
     /// Only print what would change
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     #[command(flatten)]
     wait: Wait,
 }
@@ -70,15 +70,22 @@ impl Args {
         let list = api.list().await?;
         let plan = Plan::of(&file.keyspace, &list).map_err(|error| in_file(&error))?;
         let changes = plan.create.len() + plan.alter.len();
-        let asks = !self.yes && !self.dry_run;
+        let asks = !self.confirmation.yes && !self.dry_run;
+        let impact = Impact::fetch(api).await;
+        let risks: Vec<String> = plan
+            .alter
+            .iter()
+            .flat_map(|altered| impact.risks(&altered.was.declaration, &altered.now))
+            .collect();
+        let text = [&[plan.text()], &risks[..]].concat().join("\n");
         if !json {
-            println!("{}", plan.text());
+            println!("{text}");
         } else if asks {
-            eprintln!("{}", plan.text());
+            eprintln!("{text}");
         }
         if !self.dry_run {
             if asks && changes > 0 {
-                confirm("Apply these changes? [y/N] ", &["y", "Y", "yes"])?;
+                self.confirmation.ask(&format!("This makes {}.", counted(changes, "change", "changes")))?;
             }
             plan.carry_out(api).await?;
             // An earlier run may have been interrupted while it waited.
@@ -90,7 +97,7 @@ impl Args {
             }
         }
         if json {
-            print_json(&json!({ "plan": plan, "applied": !self.dry_run }))?;
+            print_json(&json!({ "plan": plan, "risks": risks, "applied": !self.dry_run }))?;
         } else if changes > 0 && !self.dry_run {
             println!("applied {}", counted(changes, "change", "changes"));
         }

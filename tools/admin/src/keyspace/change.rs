@@ -1,13 +1,15 @@
-//! `quorate keyspace create`, `alter`, `drop` and `undrop`: one change each.
+//! `quorate keyspace create`, `alter`, `delete` and `undelete`: one change each.
 
 use super::flags::SettingFlags;
+use super::impact::Impact;
 use super::list::time_left;
 use super::wait::Wait;
-use super::{confirm, line, lines, name, refused, report};
+use super::{line, lines, name, refused, report};
 use crate::api::{Api, repeated};
 use crate::job;
 use crate::time_text::rounded;
 use quorate_command::args::duration;
+use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
 use quorate_management::{Conversion, ConvertRequest, KeyspaceInfo, KeyspacePhase, MisfitInfo};
@@ -19,11 +21,11 @@ use std::time::Duration;
 #[derive(clap::Args, Debug)]
 #[command(mut_arg("level", |level| level.default_value("linearizable")))]
 #[command(after_help = "Examples:
-  quorate keyspace create orders --level linearizable
+  quorate keyspace create orders
   quorate keyspace create carts --level causal --data redis --select 2
 
 The database of --select must be empty. You can repeat the command.")]
-pub(crate) struct Create {
+pub struct Create {
     /// Name of the new keyspace
     #[arg(value_parser = name)]
     name: String,
@@ -56,6 +58,8 @@ impl Create {
   quorate keyspace alter players --shards 2
   quorate keyspace alter carts --level causal --dry-run
 
+The command asks before a change that weakens a guarantee, evicts keys, or adds shards.
+
 For a stronger guarantee, the command waits until all members have confirmed it, and names the missing ones. Once it has succeeded, no node serves the weaker guarantee. You can interrupt and repeat it.
 
 With --replicas, a linearizable keyspace with Redis data begins to split and to spread over the nodes. The limits of sharding then apply at once: see docs/reference/limits.md.
@@ -63,7 +67,7 @@ With --replicas, a linearizable keyspace with Redis data begins to split and to 
 Some changes move all keys to new shards: another number of --shards, removing --replicas, adding it to a keyspace that is not linearizable, and a change between a level with a leader (linearizable, sequential) and one without (causal, eventual). The command first lists the keys and commands that the new declaration cannot serve, and asks. The cluster then runs a job: see `quorate job`. Clients keep working, and their requests wait for a moment at the end. The nodes need room for both copies, and keep the old one for a day.
 
 --data and --select cannot change.")]
-pub(crate) struct Alter {
+pub struct Alter {
     /// Name of the keyspace
     #[arg(value_parser = name)]
     name: String,
@@ -72,9 +76,8 @@ pub(crate) struct Alter {
     /// Only print what would change, and what the new declaration cannot serve
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     #[command(flatten)]
     wait: Wait,
 }
@@ -118,12 +121,18 @@ impl Alter {
         let path = format!("/v1/keyspaces/{}/convert?id={}", was.name, was.id);
         let mut request = ConvertRequest { settings, leave_keys: self.changes.leave_keys, dry_run: true };
         let plan: Conversion = api.send(&path, Some(&json!(request))).await?;
+        let risks = Impact::fetch(api).await.risks(&was.declaration, &plan.declaration);
+        let effect = [&[describe(was, &plan)], &risks[..]].concat().join("\n");
         if self.dry_run && json {
-            return Ok(print_json(&json!(plan))?);
+            let mut plan = json!(plan);
+            plan["risks"] = json!(risks);
+            return Ok(print_json(&plan)?);
         } else if self.dry_run {
-            println!("{}", describe(was, &plan));
+            println!("{effect}");
             return Ok(());
-        } else if !plan.moves_keys {
+        }
+        self.confirm(&plan, &effect, !risks.is_empty())?;
+        if !plan.moves_keys {
             let now = self.wait.for_all(api, api.alter(was, &json!(request.settings)).await?).await?;
             return match lines(&was.declaration, &now.declaration) {
                 same if same.is_empty() => {
@@ -132,7 +141,6 @@ impl Alter {
                 lines => report(&format!("altered keyspace {}{lines}", self.name), &now, json),
             };
         }
-        self.confirm(was, &plan)?;
         request.dry_run = false;
         let started: Conversion = job::start(api.send(&path, Some(&json!(request)))).await?;
         let started = started.job.ok_or_else(|| refused(ChangeRefusal::Overtaken))?;
@@ -142,7 +150,7 @@ impl Alter {
         // Members that are behind cannot serve the old data.
         now.awaited.clear();
         let text = format!(
-            "converted keyspace {}: {}\nThe old data stays for a day. To free its memory now: quorate keyspace drop {} \
+            "converted keyspace {}: {}\nThe old data stays for a day. To free its memory now: quorate keyspace delete {} \
              --id {} --keep 0s",
             self.name,
             job::result(&done),
@@ -152,16 +160,19 @@ impl Alter {
         report(&text, &now, json)
     }
 
-    fn confirm(&self, was: &KeyspaceInfo, plan: &Conversion) -> Result<(), Failure> {
-        eprintln!("{}", describe(was, plan));
-        if plan.misfits > Some(0) && !self.changes.leave_keys {
+    fn confirm(&self, plan: &Conversion, effect: &str, is_risky: bool) -> Result<(), Failure> {
+        let leaves_keys = plan.misfits > Some(0);
+        if leaves_keys && !self.changes.leave_keys {
+            eprintln!("{effect}");
             return Err(Failure::new(
                 "nothing was changed: remove these keys, or continue without them with --leave-keys",
             ));
-        } else if self.yes || plan.limits.is_empty() && plan.misfits == Some(0) {
-            return Ok(());
+        } else if !self.confirmation.yes && (is_risky || leaves_keys || !plan.limits.is_empty()) {
+            return self.confirmation.ask(effect);
+        } else if plan.moves_keys {
+            eprintln!("{effect}");
         }
-        confirm("Convert the keyspace? [y/N] ", &["y", "Y", "yes"])
+        Ok(())
     }
 }
 
@@ -204,11 +215,11 @@ fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
 /// Stop serving a keyspace, and delete its data after a day
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate keyspace drop carts
-  quorate keyspace drop carts --keep 0s --yes
+  quorate keyspace delete carts
+  quorate keyspace delete carts --keep 0s --yes
 
-Until its data is deleted, the keyspace uses memory and disk space, and `quorate keyspace undrop` restores it. With `--keep 0s`, the command also deletes the data of a keyspace that was dropped earlier.")]
-pub(crate) struct Drop {
+Until its data is deleted, the keyspace uses memory and disk space, and `quorate keyspace undelete` restores it. With `--keep 0s`, the command also deletes the data of a keyspace that was dropped earlier.")]
+pub struct Delete {
     /// Name of the keyspace
     #[arg(value_parser = name)]
     name: String,
@@ -218,12 +229,11 @@ pub(crate) struct Drop {
     /// How long the data is kept; 0s deletes it now
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "24h")]
     keep: Duration,
-    /// Do not ask for the name
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
-impl Drop {
+impl Delete {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let list = api.list().await?;
         let name = &self.name;
@@ -240,15 +250,18 @@ impl Drop {
             was.state == KeyspacePhase::Purged || was.state == KeyspacePhase::Dropped && keep_s > 0;
         if name == DEFAULT_KEYSPACE {
             return Err(refused(ChangeRefusal::Default));
-        } else if !self.yes && !is_repeated {
+        } else if !self.confirmation.yes && !is_repeated {
             let when = if keep_s == 0 { "now".to_owned() } else { format!("in {}", rounded(keep_s)) };
             let effect = match was.state {
                 KeyspacePhase::Dropped => {
                     format!("The data of the dropped keyspace {name} is deleted {when}.")
                 }
-                _ => format!("Clients lose access to keyspace {name}, and its data is deleted {when}."),
+                _ => format!(
+                    "Clients lose access to keyspace {name} with {}, and its data is deleted {when}.",
+                    Impact::fetch(api).await.content(name)
+                ),
             };
-            confirm(&format!("{effect}\nType its name to confirm: "), &[name])?;
+            self.confirmation.ask_for(name, &effect)?;
         }
         let now = api.post(&format!("/{name}/drop?id={}", was.id), &json!({ "keep_s": keep_s })).await?;
         let done = if is_repeated {
@@ -263,7 +276,7 @@ impl Drop {
         } else {
             let id = self.id.map(|id| format!(" --id {id}")).unwrap_or_default();
             format!(
-                "its data is deleted in {}. To get it back: quorate keyspace undrop {name}{id}",
+                "its data is deleted in {}. To get it back: quorate keyspace undelete {name}{id}",
                 time_left(&now)
             )
         };
@@ -272,7 +285,7 @@ impl Drop {
         };
         let others = list.iter().filter(is_other).filter(|_| keep_s == 0).map(|other| {
             format!(
-                "\nOther dropped data with this name stays. To delete it, too: quorate keyspace drop {name} --id {} --keep 0s",
+                "\nOther dropped data with this name stays. To delete it, too: quorate keyspace delete {name} --id {} --keep 0s",
                 other.id
             )
         });
@@ -283,10 +296,10 @@ impl Drop {
 /// Serve a dropped keyspace again, with its data
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
-  quorate keyspace undrop carts
+  quorate keyspace undelete carts
 
 If several dropped keyspaces have this name, the command restores the one that was dropped last.")]
-pub(crate) struct Undrop {
+pub struct Undelete {
     /// Name of the dropped keyspace
     #[arg(value_parser = name)]
     name: String,
@@ -295,7 +308,7 @@ pub(crate) struct Undrop {
     id: Option<u32>,
 }
 
-impl Undrop {
+impl Undelete {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let query = self.id.map(|id| format!("?id={id}")).unwrap_or_default();
         let now = api.post(&format!("/{}/undrop{query}", self.name), &json!({})).await?;

@@ -21,7 +21,7 @@ The copy has the settings of FROM, except those that you give, and no database n
 Redis keys keep their databases and their times to live. The requests of FROM wait for a moment at the end. etcd keys keep their revisions, but not their history. Keys with a lease are left behind, so that no lock gets a second holder.
 
 To change a keyspace for its own clients, use `quorate keyspace alter`.")]
-pub(crate) struct Args {
+pub struct Args {
     /// The keyspace with the data
     #[arg(value_parser = name)]
     from: String,

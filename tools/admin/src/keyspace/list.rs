@@ -15,7 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 #[command(after_help = "Examples:
   quorate keyspace list
   quorate keyspace list --toml > keyspaces.toml")]
-pub(crate) struct List {
+pub struct List {
     /// Print the declarations as a file for `quorate keyspace apply`
     #[arg(long, conflicts_with = "json")]
     toml: bool,
@@ -54,7 +54,7 @@ impl List {
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
   quorate keyspace show carts")]
-pub(crate) struct Show {
+pub struct Show {
     /// Name of the keyspace
     #[arg(value_parser = name)]
     name: String,

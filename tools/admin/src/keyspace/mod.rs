@@ -4,70 +4,47 @@ mod apply;
 mod change;
 mod copy;
 mod flags;
+mod impact;
 mod list;
 mod split;
 mod wait;
 
 use crate::api::Api;
 use clap::Subcommand;
-use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::connection::{Connected, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_management::{KeyspaceInfo, LIMITS_OF_SHARDS};
 use quorate_node::declaration::{Difference, Keyspace, Strength, is_name};
 use serde_json::{Value, json};
 
-/// Create, list, alter and drop the keyspaces of a running cluster
-#[derive(clap::Args, Debug)]
-#[command(arg_required_else_help = true)]
-#[command(after_help = "Examples:
-  quorate keyspace create carts --level causal --data redis --select 2
-  quorate keyspace list
-  quorate keyspace alter catalog --level linearizable
-  quorate keyspace split players
-  quorate keyspace apply keyspaces.toml
-  quorate keyspace copy carts carts-test
-  quorate keyspace drop carts
-
-No node needs a restart. A change needs a majority of the members, and the role root if access control is enabled. A stronger guarantee needs all members.")]
-pub struct Args {
-    #[command(subcommand)]
-    command: Command,
-    /// Print JSON instead of text
-    #[arg(long, global = true)]
-    json: bool,
-    #[command(flatten)]
-    connection: ConnectionArgs,
-}
-
+// The commands that need a cluster.
 #[derive(Subcommand, Debug)]
-enum Command {
-    Create(change::Create),
-    List(list::List),
-    Show(list::Show),
-    Alter(change::Alter),
-    Split(split::Args),
-    Drop(change::Drop),
-    Undrop(change::Undrop),
-    Apply(apply::Args),
-    Copy(copy::Args),
+pub enum Command {
+    Create(Connected<change::Create>),
+    List(Connected<list::List>),
+    Show(Connected<list::Show>),
+    Alter(Connected<change::Alter>),
+    Split(Connected<split::Args>),
+    Delete(Connected<change::Delete>),
+    Undelete(Connected<change::Undelete>),
+    Apply(Connected<apply::Args>),
+    Copy(Connected<copy::Args>),
 }
 
-impl Args {
-    pub fn run(self) -> Result<(), Failure> {
-        let json = self.json;
+impl Command {
+    pub fn run(&self) -> Result<(), Failure> {
         block_on(async {
-            let api = Api::new(&self.connection)?;
-            match self.command {
-                Command::Create(args) => args.run(&api, json).await,
-                Command::List(args) => args.run(&api, json).await,
-                Command::Show(args) => args.run(&api, json).await,
-                Command::Alter(args) => args.run(&api, json).await,
-                Command::Split(args) => args.run(&api, json).await,
-                Command::Drop(args) => args.run(&api, json).await,
-                Command::Undrop(args) => args.run(&api, json).await,
-                Command::Apply(args) => args.run(&api, json).await,
-                Command::Copy(args) => args.run(&api, json).await,
+            match self {
+                Command::Create(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::List(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::Show(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::Alter(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::Split(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::Delete(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::Undelete(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::Apply(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::Copy(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
             }
         })
     }
@@ -123,17 +100,4 @@ fn lines(was: &Keyspace, now: &Keyspace) -> String {
 /// A value without quotes.
 fn plain(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
-/// Asks a question, and fails unless the answer is one of `expected`.
-pub(crate) fn confirm(question: &str, expected: &[&str]) -> Result<(), Failure> {
-    eprint!("{question}");
-    let mut answer = String::new();
-    if std::io::stdin().read_line(&mut answer)? == 0 {
-        eprintln!();
-    }
-    let is_confirmed = expected.contains(&answer.trim());
-    is_confirmed
-        .then_some(())
-        .ok_or_else(|| Failure::new("not confirmed, so nothing was changed; scripts can use --yes"))
 }

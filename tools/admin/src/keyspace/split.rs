@@ -17,18 +17,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[command(after_help = "Examples:
   quorate keyspace split players
   quorate keyspace split players --shard 128
-  quorate keyspace split players --to 8
+  quorate keyspace split players --shards 8
 
-The keyspace must be linearizable, and have Redis data and --shards or --replicas. With --replicas, its shards also split by themselves when they are large or busy. Shards never merge, and each one costs CPU time. With --to, you can interrupt and repeat the command.")]
-pub(crate) struct Args {
+The keyspace must be linearizable, and declare Redis data and `shards` or `replicas`. With `replicas`, its shards also split by themselves when they are large or busy. Shards never merge, and each one costs CPU time. With --shards, you can interrupt and repeat the command.")]
+pub struct Args {
     /// Name of the keyspace
     #[arg(value_parser = name)]
     name: String,
     /// Number of the shard, as in `quorate keyspace show` [default: the largest one]
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "N")]
     shard: Option<u8>,
     /// Split the largest shard until there are this many
-    #[arg(long, value_name = "N", conflicts_with = "shard", value_parser = clap::value_parser!(u16).range(2..=256))]
+    #[arg(long = "shards", value_name = "N", conflicts_with = "shard", value_parser = clap::value_parser!(u16).range(2..=256))]
     to: Option<u16>,
     /// Stop waiting for a split after this time, with exit code 4. That split continues
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
@@ -73,7 +73,7 @@ impl Args {
             }
             if started.elapsed() >= self.wait {
                 return Err(Failure::OutcomeUnknown(format!(
-                    "a split of keyspace {} is not complete, and continues: `quorate doctor` shows what delays it",
+                    "a split of keyspace {} is not complete, and continues: `quorate status --check` shows what delays it",
                     self.name
                 )));
             }

@@ -74,7 +74,7 @@ impl Dump {
         let unsupported = KeyCounts(unsupported);
         if unsupported.keys() > 0 && !skips_unsupported {
             return Err(Failure::new(format!(
-                "nothing was written: Quorate does not have the types of {}. `quorate snapshot load` and `quorate import` leave \
+                "nothing was written: Quorate does not have the types of {}. `quorate import` and `quorate import` leave \
                  them out with --skip-unsupported",
                 unsupported.text()
             )));

@@ -4,7 +4,7 @@ use super::feeder::{Feeder, Plan};
 use super::on_thread;
 use super::report::Changes;
 use crate::api::{Api, repeated};
-use crate::keyspace::confirm;
+use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_control::jobs::{Feed, Stop};
 use quorate_management::{JobInfo, JobPhase};
@@ -115,12 +115,11 @@ impl Started<'_> {
         let job = &self.feeder.job;
         let changes = Changes::of(std::slice::from_ref(job)).text();
         let question = format!(
-            "Keys that would change in keyspace {}: {changes}.\nClients keep writing until you answer, so these numbers can grow. \
-            Continue? [y/N] ",
+            "Keys that would change in keyspace {}: {changes}.\nClients keep writing until you answer, so these numbers can grow.",
             job.keyspaces.join(", ")
         );
         self.feeder.line.finish_and_clear();
-        on_thread(move || confirm(&question, &["y", "Y", "yes"])).await?;
+        on_thread(move || Confirmation { yes: false }.ask(&question)).await?;
         // If the attempt has ended meanwhile, the next one asks again.
         self.is_approved = self.feeder.request(Feed::Approve).await?.is_none();
         self.feeder.line.reset();

@@ -4,6 +4,7 @@ use super::feeder::{Plan, declaration_of};
 use super::{failed, now};
 use crate::api::Api;
 use quorate_backup::{Mirror, ValueFile};
+use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, text};
@@ -14,8 +15,9 @@ use quorate_redis_client::RedisLink;
 use quorate_redis_data::transfer::Obstacle;
 use quorate_redis_data::{ENTRY_LEN_MAX_BYTES, rdb};
 use quorate_resp::Reply;
+use std::cell::Cell;
 
-/// The flags of `quorate snapshot load` and `quorate import`.
+/// The flags of `quorate import` for all sources.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub(crate) struct LoadOptions {
     /// Write into databases that already contain keys, and overwrite keys that are in both; all others stay
@@ -27,6 +29,8 @@ pub(crate) struct LoadOptions {
     /// Print the report as JSON
     #[arg(long)]
     pub json: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 /// A field in a reply to `INFO`.
@@ -40,6 +44,8 @@ pub(crate) struct RedisPort<'a> {
     pub addresses: Vec<String>,
     pub connection: &'a ConnectionArgs,
     pub replaces: bool,
+    /// It counts for all attempts.
+    confirmation: Cell<Confirmation>,
 }
 
 /// Sends the requests of a link, and returns their replies unless one is an error.
@@ -57,6 +63,15 @@ pub(crate) async fn exchange(link: &mut RedisLink) -> Result<Vec<Reply>, Failure
 }
 
 impl RedisPort<'_> {
+    pub fn new(addresses: Vec<String>, connection: &ConnectionArgs, options: LoadOptions) -> RedisPort<'_> {
+        RedisPort {
+            addresses,
+            connection,
+            replaces: options.replace,
+            confirmation: Cell::new(options.confirmation),
+        }
+    }
+
     async fn connect_to(&self, address: &str) -> Result<RedisLink, Failure> {
         let unreachable = |error| {
             Failure::Unreachable(format!(
@@ -92,12 +107,19 @@ impl RedisPort<'_> {
     /// Checks that the databases which get keys have none, unless these may be replaced.
     pub async fn check_empty(&self, file: &ValueFile) -> Result<(), Failure> {
         let mut link = self.connect().await?;
-        for (database, _) in
-            file.counts.keys.iter().enumerate().filter(|(_, keys)| **keys > 0 && !self.replaces)
+        let confirmation = self.confirmation.replace(Confirmation { yes: true });
+        let must_count = !(self.replaces && confirmation.yes);
+        let mut overwritten_max = 0;
+        for (database, new) in
+            file.counts.keys.iter().enumerate().filter(|(_, keys)| **keys > 0 && must_count)
         {
             link.put(&[b"SELECT", database.to_string().as_bytes()]);
             link.put(&[b"DBSIZE"]);
             if let [_, Reply::Integer(keys @ 1..)] = exchange(&mut link).await?[..] {
+                if self.replaces {
+                    overwritten_max += keys.unsigned_abs().min(*new);
+                    continue;
+                }
                 return Err(Failure::new(format!(
                     "database {database} already contains {}: use --replace to load the data anyway and overwrite keys \
                      that are in both",
@@ -105,7 +127,15 @@ impl RedisPort<'_> {
                 )));
             }
         }
-        self.check_functions(&mut link, file).await
+        self.check_functions(&mut link, file).await?;
+        if overwritten_max == 0 {
+            return Ok(());
+        }
+        let effect = format!(
+            "This overwrites up to {} of the destination.",
+            counted(overwritten_max as usize, "key", "keys")
+        );
+        super::on_thread(move || confirmation.ask(&effect)).await
     }
 
     /// Checks that the libraries of `file` can be loaded beside the present ones. Each keyspace has its own.

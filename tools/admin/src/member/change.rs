@@ -1,6 +1,7 @@
-//! `quorate member add`, `remove`, `update` and `promote`: one change each.
+//! `quorate member add`, `remove`, `alter` and `promote`: one change each.
 
 use quorate_client::{CallFuture, Client, pb};
+use quorate_command::confirmation::Confirmation;
 use serde_json::json;
 
 use super::list::{as_json, print};
@@ -81,9 +82,11 @@ pub(crate) struct Remove {
     /// writes that it accepted while it was cut off
     #[arg(long)]
     accept_lost_data: bool,
-    /// Remove it even if too few replicas of some shards respond. These shards may then need `quorate recover`
+    /// Remove it even if too few replicas of some shards respond. These shards may then need `quorate member recover`
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 impl Remove {
@@ -94,12 +97,28 @@ impl Remove {
                 report(&format!("member {} was already removed", shown(&member)), &members, json)
             }
             Named::Present(member) => {
+                // A member that has never started has no data.
+                if !member.name.is_empty() {
+                    let effect = removal_effect(&member, self.accept_lost_data, self.force);
+                    self.confirmation.ask(&format!(
+                        "{effect} {} of {} members remain.",
+                        members.len() - 1,
+                        members.len()
+                    ))?;
+                }
                 let removed = remove(client, &member, self.accept_lost_data, self.force).await;
                 let members = removed?.members;
                 report(&format!("removed member {}", shown(&member)), &members, json)
             }
         }
     }
+}
+
+pub(super) fn removal_effect(member: &pb::Member, accept_lost_data: bool, force: bool) -> String {
+    let mut effect = format!("{} is removed, and can never return with its data.", shown(member));
+    effect.extend(accept_lost_data.then_some(" Causal and eventual writes that only it has are lost."));
+    effect.extend(force.then_some(" Shards with too few other replicas stop."));
+    effect
 }
 
 fn remove<'a>(
@@ -118,8 +137,8 @@ fn remove<'a>(
 /// Change the peer URL of a member
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
-  quorate member update n3 http://10.0.0.5:2380")]
-pub(crate) struct Update {
+  quorate member alter n3 http://10.0.0.5:2380")]
+pub(crate) struct Alter {
     /// Name or ID of the member
     member: String,
     /// The new peer URL
@@ -127,7 +146,7 @@ pub(crate) struct Update {
     peer_urls: Vec<String>,
 }
 
-impl Update {
+impl Alter {
     pub(super) async fn run(&self, client: &Client, json: bool) -> Result<(), Failure> {
         let member = find(&client.member_list().await?.members, &self.member)?;
         let response = client.member_update(member.id, self.peer_urls.clone()).await?;

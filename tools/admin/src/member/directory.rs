@@ -1,5 +1,6 @@
 //! `quorate member move` and `fork`: change the data directory of a stopped node.
 
+use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use serde_json::json;
@@ -17,14 +18,17 @@ pub(crate) struct Move {
     /// Data directory of the node
     #[arg(long = "data-dir", value_name = "DIR")]
     data: PathBuf,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
 }
 
 impl Move {
-    pub(super) fn run(&self, json: bool) -> Result<(), Failure> {
+    pub(super) fn run(&self) -> Result<(), Failure> {
         let member =
             quorate_driver::allow_move(&self.data).map_err(|error| Failure::new(error.to_string()))?;
         keep_owner(&self.data)?;
-        if json {
+        if self.json {
             return Ok(print_json(&json!({ "member": member }))?);
         }
         println!("{member} takes the peer address in its settings at its next start");
@@ -43,17 +47,26 @@ sagas are paused, and its continuous backup is off.")]
 pub(crate) struct Fork {
     /// Name of the new cluster. Each cluster from the same original needs another one
     name: String,
+    #[command(flatten)]
+    confirmation: Confirmation,
     /// The copied data directory
     #[arg(long = "data-dir", value_name = "DIR")]
     data: PathBuf,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
 }
 
 impl Fork {
-    pub(super) fn run(&self, json: bool) -> Result<(), Failure> {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        self.confirmation.ask(&format!(
+            "The node in {} can never connect to its present cluster again.",
+            self.data.display()
+        ))?;
         let (member, cluster) =
             quorate_driver::fork(&self.data, &self.name).map_err(|error| Failure::new(error.to_string()))?;
         keep_owner(&self.data)?;
-        if json {
+        if self.json {
             return Ok(print_json(&json!({ "member": member, "cluster": cluster.to_string() }))?);
         }
         println!(

@@ -3,17 +3,18 @@
 mod change;
 mod directory;
 mod list;
+mod recover;
 mod replace;
 mod scrub;
 
 use clap::Subcommand;
 use quorate_client::{Client, pb};
 
-use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::connection::{Connected, block_on};
 use quorate_command::failure::Failure;
 use quorate_membership::is_same_address;
 
-/// List, add, remove and replace members of any etcd v3 cluster
+/// List, add, remove and replace the nodes of a cluster
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
@@ -26,41 +27,38 @@ You can specify a member by its name or ID. A new member first receives all data
 pub struct Args {
     #[command(subcommand)]
     command: Command,
-    /// Print JSON instead of a table
-    #[arg(long, global = true)]
-    json: bool,
-    #[command(flatten)]
-    connection: ConnectionArgs,
 }
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    List(list::Args),
-    Add(change::Add),
-    Remove(change::Remove),
-    Update(change::Update),
-    Promote(change::Promote),
-    Replace(replace::Args),
-    Scrub(scrub::Args),
+    List(Connected<list::Args>),
+    Add(Connected<change::Add>),
+    Remove(Connected<change::Remove>),
+    Alter(Connected<change::Alter>),
+    Promote(Connected<change::Promote>),
+    Replace(Connected<replace::Args>),
+    Scrub(Connected<scrub::Args>),
+    Recover(recover::Args),
     Move(directory::Move),
     Fork(directory::Fork),
 }
 
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
-        let json = self.json;
         block_on(async {
-            let client = || self.connection.client();
             match self.command {
-                Command::List(args) => args.run(&client()?, json).await,
-                Command::Add(args) => args.run(&client()?, json).await,
-                Command::Remove(args) => args.run(&client()?, json).await,
-                Command::Update(args) => args.run(&client()?, json).await,
-                Command::Promote(args) => args.run(&client()?, json).await,
-                Command::Scrub(args) => args.run(&self.connection, json).await,
-                Command::Move(args) => args.run(json),
-                Command::Fork(args) => args.run(json),
-                Command::Replace(args) => args.run(&client()?, &self.connection, json).await,
+                Command::List(call) => call.args.run(&call.connection.client()?, call.json).await,
+                Command::Add(call) => call.args.run(&call.connection.client()?, call.json).await,
+                Command::Remove(call) => call.args.run(&call.connection.client()?, call.json).await,
+                Command::Alter(call) => call.args.run(&call.connection.client()?, call.json).await,
+                Command::Promote(call) => call.args.run(&call.connection.client()?, call.json).await,
+                Command::Scrub(call) => call.args.run(&call.connection, call.json).await,
+                Command::Replace(call) => {
+                    call.args.run(&call.connection.client()?, &call.connection, call.json).await
+                }
+                Command::Recover(args) => args.run().await,
+                Command::Move(args) => args.run(),
+                Command::Fork(args) => args.run(),
             }
         })
     }
@@ -126,9 +124,12 @@ fn start_command(added: &pb::Member, members: &[pb::Member]) -> String {
     let others = members.iter().filter(|member| member.id != added.id).map(address);
     let others: Vec<String> = others.filter(|address| !address.is_empty()).collect();
     let is_free = |name: &String| members.iter().all(|member| member.name != *name);
+    // Other members that have not started yet were told the first free names.
+    let unnamed = members.iter().filter(|member| member.name.is_empty() && member.id != added.id).count();
     let name = (1..=members.len() + 1)
         .map(|number| format!("n{number}"))
-        .find(is_free)
+        .filter(is_free)
+        .nth(unnamed)
         .expect("there are more names");
     let host = |member: &pb::Member| {
         address(member).rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()

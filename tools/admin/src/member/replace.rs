@@ -1,11 +1,13 @@
 //! `quorate member replace`: starts the job that replaces a member with a new one.
 
+use super::change::removal_effect;
 use super::list::as_json;
-use super::start_command;
+use super::{is_named, start_command};
 use crate::api::{Api, repeated};
 use crate::job;
 use quorate_client::Client;
 use quorate_command::args::{duration, peer_url};
+use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
@@ -33,9 +35,12 @@ pub(crate) struct Args {
     /// The old member is lost: give up writes in causal and eventual keyspaces that it accepted while it was cut off
     #[arg(long)]
     accept_lost_data: bool,
-    /// Remove the old member even if too few replicas of some shards respond. They may then need `quorate recover`
+    /// Remove the old member even if too few replicas of some shards respond. They may then need `quorate member
+    /// recover`
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 impl Args {
@@ -52,8 +57,11 @@ impl Args {
             accept_lost_data: self.accept_lost_data,
             force: self.force,
         });
-        // Fails early with the usual message if no node responds.
-        client.member_list().await?;
+        if let Some(old) =
+            client.member_list().await?.members.iter().find(|member| is_named(member, &self.old))
+        {
+            self.confirmation.ask(&removal_effect(old, self.accept_lost_data, self.force))?;
+        }
         let started: JobInfo =
             job::start(repeated(async || api.send("/v1/members/replace", Some(&request)).await)).await?;
         let was_done = started.phase.has_ended();

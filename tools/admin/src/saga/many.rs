@@ -3,6 +3,7 @@
 use super::api::{Sagas, escaped};
 use super::print;
 use quorate_command::args::duration;
+use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_saga::Json;
@@ -68,9 +69,8 @@ pub(super) struct Target {
     id: Option<String>,
     #[command(flatten)]
     pub(super) filter: Filter,
-    /// Change the selected sagas; without it, they are only counted
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    pub(super) confirmation: Confirmation,
     /// How many sagas to change per second
     #[arg(long, value_name = "N", default_value = "100", value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
@@ -123,7 +123,7 @@ pub(super) async fn count(api: &Sagas, filter: &str) -> Result<Value, Failure> {
     Ok(json!({ "count": total, "groups": groups.into_iter().map(group).collect::<Vec<_>>() }))
 }
 
-/// Carries out an operation for all selected sagas, or shows which ones they are.
+/// Carries out an operation for all selected sagas, after it has shown which ones they are.
 pub(super) async fn change(
     api: &Sagas,
     target: &Target,
@@ -135,15 +135,19 @@ pub(super) async fn change(
     if target.filter.status.is_none() {
         filter += "&status=active";
     }
-    if !target.yes {
+    if !target.confirmation.yes {
         let summary = count(api, &filter).await?;
-        if json {
-            print_json(&summary)?;
-        } else {
+        if !json {
             print::summary(&summary);
         }
-        eprintln!("Nothing was changed. With --yes, the operation `{operation}` changes these sagas.");
-        return Ok(());
+        if summary["count"] == 0 {
+            if json {
+                print_json(&json!({ "changed": 0, "refused": [] }))?;
+            }
+            return Ok(());
+        }
+        let sagas = print::sagas(summary["count"].as_u64().unwrap_or_default());
+        target.confirmation.ask(&format!("The operation `{operation}` changes {sagas}."))?;
     }
     let mut changed = 0;
     let mut refused = Vec::new();

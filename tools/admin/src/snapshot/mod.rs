@@ -1,6 +1,5 @@
 //! `quorate snapshot`: saves backups of a running cluster, and creates new clusters from backups.
 
-mod load;
 pub(crate) mod restore;
 mod retention;
 mod save;
@@ -13,13 +12,13 @@ use quorate_node::declaration::Data;
 /// The declarations of all keyspaces, in the same directory as their backups.
 pub(super) const KEYSPACES_FILE: &str = "keyspaces.toml";
 
-/// Save, inspect, restore and load files in the formats of etcd and Redis
+/// Save, inspect and restore files in the formats of etcd and Redis
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate snapshot save backup.db
   quorate snapshot save --all backup
   quorate snapshot status backup.db
-  quorate snapshot load dump.rdb --to 127.0.0.1:6379")]
+  quorate import dump.rdb --to 127.0.0.1:6379")]
 pub struct Args {
     #[command(subcommand)]
     command: Command,
@@ -30,7 +29,6 @@ enum Command {
     Save(save::Args),
     Status(status::Args),
     Restore(restore::Args),
-    Load(load::Args),
 }
 
 impl Args {
@@ -39,7 +37,6 @@ impl Args {
             Command::Save(args) => args.run(),
             Command::Status(args) => args.run(),
             Command::Restore(args) => args.run(),
-            Command::Load(args) => args.run(),
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::load::failed;
 use crate::load::report::Report;
 use quorate_backup::{Backup, DumpReader, Filled, LEASE_OF_UNKNOWN_TTL_S, ValueFile};
 use quorate_command::failure::Failure;
-use quorate_command::output::counted;
+use quorate_command::output::{counted, print_json};
 use quorate_driver::{Member, NodeConfig, RESTORED, RestoreError, RestoredData, node_id, restore};
 use quorate_kv::Kv;
 use quorate_node::RestoredRedis;
@@ -15,6 +15,7 @@ use quorate_redis_data::UnixMs;
 use quorate_serve::node::parse_cluster;
 use quorate_table::Tables;
 use quorate_types::Revision;
+use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -65,6 +66,9 @@ pub(crate) struct Args {
     /// Accept a file without a checksum, such as a copied member/snap/db
     #[arg(long)]
     skip_hash_check: bool,
+    /// Print JSON instead of text
+    #[arg(long)]
+    json: bool,
 }
 
 /// The node whose data directory is created.
@@ -120,9 +124,15 @@ impl Args {
         };
         let revisions =
             Revisions { upto: self.revision.map(Revision), bump: self.bump(), follow_clock: false };
-        for (name, restored) in
-            sources.keys().zip(self.node.restore(&sources, declarations, revisions, |_, _| Ok(()))?)
-        {
+        let restored = self.node.restore(&sources, declarations, revisions, |_, _| Ok(()))?;
+        let restored = sources.keys().zip(restored);
+        if self.json {
+            let keyspaces: Vec<_> = restored.map(|(name, restored)| as_json(name, &restored)).collect();
+            return Ok(print_json(
+                &json!({ "data_dir": self.node.dir(), "raised_by": self.bump(), "keyspaces": keyspaces }),
+            )?);
+        }
+        for (name, restored) in restored {
             print(name, &self.node.dir(), &restored);
         }
         if self.bump().is_none() && self.bump_revision.is_none() {
@@ -204,7 +214,7 @@ impl Args {
     fn open(&self, file: &Path) -> Result<Backup, Failure> {
         if dumps::is_one(file) {
             return Err(Failure::new(format!(
-                "{} is a Redis dump file: start the cluster, then load the file with `quorate snapshot load`",
+                "{} is a Redis dump file: start the cluster, then load the file with `quorate import`",
                 file.display()
             )));
         }
@@ -319,6 +329,15 @@ fn failure(dir: &Path, error: &RestoreError<Failure>) -> Failure {
         _ => format!("; remove {} before you try again", dir.display()),
     };
     Failure::new(format!("{error}{advice}"))
+}
+
+fn as_json(keyspace: &str, restored: &Restored) -> serde_json::Value {
+    match restored {
+        Restored::Redis(report) => report.json(&json!({ "keyspace": keyspace })),
+        Restored::Keys(filled) => {
+            json!({ "keyspace": keyspace, "loaded": filled.keys, "leases": filled.leases, "revision": filled.revision.0 })
+        }
+    }
 }
 
 fn print(keyspace: &str, dir: &Path, restored: &Restored) {

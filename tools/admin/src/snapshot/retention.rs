@@ -1,4 +1,4 @@
-//! Deletes old backups, for `quorate snapshot save --keep`. The container image has no other program that could.
+//! Deletes old backups, for `quorate snapshot save --keep-last`. The container image has no other program that could.
 
 use super::KEYSPACES_FILE;
 use std::fs;

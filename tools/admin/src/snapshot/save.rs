@@ -6,7 +6,7 @@ use crate::load::dumps;
 use crate::survey::keyspaces;
 use quorate_backup::SUM_LEN_BYTES;
 use quorate_client::Client;
-use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json, progress_line};
 use quorate_health::text::bytes;
@@ -39,13 +39,13 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "keyspace")]
     all: bool,
     /// Then delete the oldest backups in the same parent directory, until this many are left
-    #[arg(long, value_name = "NUMBER", requires = "all")]
+    #[arg(long = "keep-last", value_name = "N", requires = "all")]
     keep: Option<NonZeroUsize>,
     /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connection: ConnectionArgs,
+    connection: InKeyspace,
 }
 
 /// The file in a partial backup that names what it lacks.

@@ -8,7 +8,7 @@
 //! line number; nothing is guessed. Formats that consist of events are read through a window and never held in memory
 //! as a whole.
 //!
-//! `docs/using/histories.md` describes each format.
+//! `docs/internals/history-formats.md` describes each format.
 
 mod assembly;
 mod bad_input;

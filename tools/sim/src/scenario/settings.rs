@@ -60,7 +60,7 @@ pub struct Settings {
     /// The nodes that have no room for the shards of a dead member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub full_nodes: Vec<u64>,
-    /// These nodes are lost together in the second half of phase one, and an operator runs `quorate recover`.
+    /// These nodes are lost together in the second half of phase one, and an operator runs `quorate member recover`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_nodes: Vec<u64>,
     /// In phase one, controllers see each byte of a shard as this many, so that shards split and move by themselves.

@@ -45,7 +45,7 @@ pub enum Event {
     Upload { name: String, content: Bytes },
     /// Some moments of the continuous backup are restored.
     CheckBackup,
-    /// The next round of `quorate recover`, or the loss before it.
+    /// The next round of `quorate member recover`, or the loss before it.
     Recover,
     /// A node presents its runs to its peers, and restarts if it has waited for its catalog.
     Upkeep { node: NodeId, incarnation: u64 },

@@ -1,4 +1,4 @@
-//! The loss of several nodes, and the operator who runs `quorate recover`. That starts a job.
+//! The loss of several nodes, and the operator who runs `quorate member recover`. That starts a job.
 //!
 //! The nodes are lost at a moment at which each shard has a survivor with all committed entries. So a right recovery
 //! loses nothing, and all checks stay in force.

@@ -29,9 +29,8 @@ const RECEIPT_LEN_BYTES: usize = 600;
 const ITEM_STEPS: usize = 50;
 /// Different wall clocks change a time to live by at most this share.
 const CLOCK_ERROR_SHARE: u64 = 100;
-const TOO_LARGE: Failure = Failure::fixed(
-    "ERR nothing was done: the value is too large to restore (48 MiB): use `quorate snapshot load`",
-);
+const TOO_LARGE: Failure =
+    Failure::fixed("ERR nothing was done: the value is too large to restore (48 MiB): use `quorate import`");
 const BAD_DATA: Failure = Failure::fixed("ERR Bad data format");
 
 pub(crate) fn dump(view: &View<'_>) -> CommandResult {

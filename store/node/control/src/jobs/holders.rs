@@ -66,7 +66,7 @@ fn hides_keys(holder: &Keyspace, is_serving: bool, number: u16) -> String {
     } else {
         (
             "the dropped ",
-            format!("delete its data with `quorate keyspace drop {name} --id {} --keep 0s`", id.0),
+            format!("delete its data with `quorate keyspace delete {name} --id {} --keep 0s`", id.0),
         )
     };
     format!(

@@ -65,7 +65,7 @@ pub enum ChangeRefusal {
     NotDropped { name: String },
     #[error(
         "the newest dropped keyspace {name:?} has the data from before a conversion, without the writes since then: to serve that, run \
-         `quorate keyspace undrop {name} --id {}`", id.0
+         `quorate keyspace undelete {name} --id {}`", id.0
     )]
     OnlyReplaced { name: String, id: GroupId },
     #[error(
@@ -88,7 +88,10 @@ pub enum ChangeRefusal {
         /// The names of the members that have not confirmed an earlier change.
         members: Vec<String>,
     },
-    #[error("keyspace {name:?} cannot split: only linearizable keyspaces with Redis data can")]
+    #[error(
+        "keyspace {name:?} cannot split: only linearizable keyspaces with Redis data can. An eventual one gets other \
+         shards with `quorate keyspace alter --shards`"
+    )]
     NotSplittable { name: String },
     #[error(
         "keyspace {name:?} has no shards: first run `quorate keyspace alter {name} --replicas 3`, or use --shards"

@@ -183,7 +183,8 @@ pub struct Keyspace {
     /// Size at which a shard of a linearizable keyspace with `replicas` splits; the default is 1gb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split_bytes: Option<MemorySize>,
-    /// Size of the data at which writes are refused, or with `eviction`, keys are evicted, such as 500mb. Redis calls it maxmemory.
+    /// Size of the data at which writes are refused, or with `eviction`, keys are evicted, such as 500mb. Redis calls
+    /// it maxmemory.
     #[serde(default, alias = "maxmemory", skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<MemorySize>,
     /// Which keys are evicted at `quota_bytes`; the default is none.
@@ -376,7 +377,9 @@ impl Declarations {
     /// # Errors
     /// [`DeclarationError`] if there are too many keyspaces, or if another keyspace has this name.
     pub fn with_redis(mut self) -> Result<Declarations, DeclarationError> {
-        if self.selected(0).is_none() && self.get(REDIS_KEYSPACE).is_none_or(|own| own.data != Data::Redis) {
+        if self.selected(0).is_none()
+            && self.get(REDIS_KEYSPACE).is_none_or(|declared| declared.data != Data::Redis)
+        {
             self.add(Keyspace { other_databases: true, ..Keyspace::plain(REDIS_KEYSPACE, Data::Redis) })?;
         }
         self.check_size()?;

@@ -124,6 +124,7 @@ pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
     let Some(replicas) = keyspace.replicas else {
         return match keyspace.shards {
             None => Ok(()),
+            Some(_) if level != Level::Eventual => Err(DeclarationError::NotIntoGroups { name }),
             Some(_) => Err(DeclarationError::ShardsWithoutReplicas { name }),
         };
     };

@@ -30,7 +30,7 @@ quorate_types::named! {
 }
 
 impl Workload {
-    /// The model and the level for `quorate check`.
+    /// The model and the level for `quorate analyze history`.
     pub fn demand(self) -> (&'static str, &'static str) {
         match self {
             Workload::Register | Workload::Leases => ("register", "linearizable"),

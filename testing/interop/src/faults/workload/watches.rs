@@ -4,8 +4,8 @@
 //! fault, a last key is written; a watcher that does not receive it in time has failed. Then a new watch reads the
 //! whole history of changes from the first revision, and each watcher must have received exactly that: the same changes
 //! with the same revisions in the same order. That history must contain each acknowledged write at the revision in its
-//! response, and must end with the current content of the range. In addition, `quorate check` checks the values as
-//! elements of a set: every watcher received each added element once, and nothing else.
+//! response, and must end with the current content of the range. In addition, `quorate analyze history` checks the
+//! values as elements of a set: every watcher received each added element once, and nothing else.
 
 use super::{join, mix};
 use crate::faults::scene::{Scene, failed};

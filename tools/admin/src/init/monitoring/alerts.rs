@@ -23,8 +23,8 @@ const FINDING_SUMMARY: &str = "{{ $labels.kind }}{{ with $labels.node }}, node {
                                {{ with $labels.peer }} to {{ . }}{{ end }}\
                                {{ with $labels.keyspace }}, keyspace {{ . }}{{ end }}\
                                {{ with $labels.region }}, region {{ . }}{{ end }}";
-const FINDING_DESCRIPTION: &str = "`quorate doctor` says which clients notice it, and prints the fix. \
-                                   See docs/operating/health.md#{{ $labels.kind }}";
+const FINDING_DESCRIPTION: &str = "`quorate status --check` says which clients notice it, and prints the fix. \
+                                   See docs/reference/findings.md#{{ $labels.kind }}";
 
 const ALERTS: [Alert; 13] = [
     Alert {
@@ -83,7 +83,7 @@ const ALERTS: [Alert; 13] = [
         lasting: "0s",
         condition: "increase(quorate_relay_dead_letters_total[1h]) > 0",
         summary: "The relay on {{ $labels.instance }} has put events aside",
-        description: "The receiver did not accept them. Repair it, then send them again: quorate relay URL --resend-dead",
+        description: "The receiver did not accept them. Repair it, then send them again: quorate service relay URL --resend-dead",
     },
     Alert {
         name: "QuorateOutboxKeepsLog",

@@ -38,18 +38,18 @@ tests:
           - exp_labels: { job: quorate, severity: critical, kind: no-leader, keyspace: orders }
             exp_annotations:
               summary: no-leader, keyspace orders
-              description: '`quorate doctor` says which clients notice it, and prints the fix. See docs/operating/health.md#no-leader'
+              description: '`quorate status --check` says which clients notice it, and prints the fix. See docs/reference/findings.md#no-leader'
       - alertname: QuorateWarning
         eval_time: 3m
         exp_alerts:
           - exp_labels: { job: quorate, severity: warning, kind: node-down, node: n3 }
             exp_annotations:
               summary: node-down, node n3
-              description: '`quorate doctor` says which clients notice it, and prints the fix. See docs/operating/health.md#node-down'
+              description: '`quorate status --check` says which clients notice it, and prints the fix. See docs/reference/findings.md#node-down'
           - exp_labels: { job: quorate, severity: warning, kind: link-broken, node: n1, peer: n2 }
             exp_annotations:
               summary: link-broken, node n1 to n2
-              description: '`quorate doctor` says which clients notice it, and prints the fix. See docs/operating/health.md#link-broken'
+              description: '`quorate status --check` says which clients notice it, and prints the fix. See docs/reference/findings.md#link-broken'
 
   - name: a node runs, but is not scraped
     interval: 1m

@@ -203,7 +203,7 @@ fn findings() -> Value {
     json!({
         "type": "state-timeline",
         "title": "What is wrong?",
-        "description": "`quorate doctor` prints the fixes. docs/operating/health.md has a section for each kind.",
+        "description": "`quorate status --check` prints the fixes. docs/reference/findings.md has a section for each kind.",
         "datasource": source(),
         "fieldConfig": { "defaults": {
             "noValue": "no findings",

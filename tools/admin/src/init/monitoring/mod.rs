@@ -36,7 +36,7 @@ scrape_configs:
   - job_name: {JOB}    # alerts use this name
     static_configs:
       - targets:
-{targets}  # - job_name: relay    # `quorate relay --listen-metrics` or `quorate consume --listen-metrics`
+{targets}  # - job_name: relay    # `quorate service relay --listen-metrics` or `quorate service consume --listen-metrics`
   #   static_configs:
   #     - targets: [HOST:PORT]
 "

@@ -6,7 +6,7 @@
 //!
 //! **Idea.** Everything that the reads reveal becomes a graph. For weak levels, edges are added until nothing changes,
 //! and the level holds if there is no cycle (`weak`, `causal`). For strong levels, a search determines the order of
-//! versions that the reads do not reveal (`strong`). `docs/concepts/isolation-levels.md` contains all definitions.
+//! versions that the reads do not reveal (`strong`). `docs/reference/consistency.md` contains all definitions.
 //!
 //! **Invariant:** `Holds` contains a commit order that proves the level and can be checked in linear time. `Violated`
 //! contains a cycle.

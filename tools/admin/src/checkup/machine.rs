@@ -173,7 +173,7 @@ fn sync_time(dir: &Path) -> io::Result<Duration> {
 #[cfg(test)]
 mod tests {
     use super::Machine;
-    use crate::doctor::report::Outcome;
+    use crate::checkup::report::Outcome;
     use std::fs::{self, File};
     use std::time::{Duration, SystemTime};
 

@@ -1,12 +1,12 @@
-//! `quorate recover`: shows the plan of a node, and starts the job that carries it out.
+//! `quorate member recover`: shows the plan of a node, and starts the job that carries it out.
 
 use crate::api::Api;
 use crate::job;
-use crate::keyspace::confirm;
 use quorate_command::args::duration;
-use quorate_command::connection::{ConnectionArgs, block_on};
+use quorate_command::confirmation::Confirmation;
+use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
-use quorate_command::output::{print_columns, print_json};
+use quorate_command::output::{counted, print_columns, print_json};
 use quorate_management::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
 use serde_json::json;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use std::time::Duration;
 /// Continue shards from their last replica, after most of their nodes are lost
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
-  quorate recover n4 n5 --dry-run
-  quorate recover n4 n5
-  quorate recover n4 n5 n6 --allow-empty --yes
+  quorate member recover n4 n5 --dry-run
+  quorate member recover n4 n5
+  quorate member recover n4 n5 n6 --allow-empty --yes
 
 This can lose acknowledged writes, and break transactions across shards. If a node still has its disk, start it instead. Turn the lost nodes off first: they are removed, and can never return. All other nodes must respond, and be a majority of the cluster. The command prints what may be lost, and asks before it changes anything. The cluster then runs a job, which continues if you interrupt the command: see `quorate job`.")]
-pub struct Args {
+pub(super) struct Args {
     /// The names or ids of all lost nodes
     #[arg(value_name = "NODE", required = true)]
     lost: Vec<String>,
@@ -29,9 +29,8 @@ pub struct Args {
     /// Only print the plan
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     /// Stop waiting after this time, with exit code 4. The job continues
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "2m")]
     wait: Duration,
@@ -45,40 +44,42 @@ pub struct Args {
 impl Args {
     /// # Errors
     /// A [`Failure`], also if a shard stays without a copy.
-    pub fn run(&self) -> Result<(), Failure> {
-        block_on(async {
-            let api = Api::new(&self.connection)?;
-            let plan = self.request(&api, false).await.map_err(|failure| match failure {
-                Failure::Unreachable(text) => Failure::Unreachable(format!(
-                    "{text}. This command needs a majority of the voters of `default`. Without one, follow \
+    pub(super) async fn run(&self) -> Result<(), Failure> {
+        let api = Api::new(&self.connection)?;
+        let plan = self.request(&api, false).await.map_err(|failure| match failure {
+            Failure::Unreachable(text) => Failure::Unreachable(format!(
+                "{text}. This command needs a majority of the voters of `default`. Without one, follow \
                      docs/operating/members.md#recover-from-a-lost-majority"
-                )),
-                other => other,
-            })?;
-            if self.json {
-                print_json(&json!(plan))?;
-            } else {
-                self.print(&plan);
-            }
-            if self.dry_run || plan.is_fenced && plan.shards.is_empty() {
-                return Ok(());
-            }
-            if !self.yes {
-                confirm("This cannot be undone. Type `recover` to continue: ", &["recover"])?;
-            }
-            let may_empty = plan.shards.iter().any(|shard| shard.outcome == ShardOutcome::NoCopy);
-            let started = self.request(&api, true).await?.job;
-            let started =
-                started.ok_or_else(|| Failure::new("the node has started no job: repeat the command"))?;
-            job::follow(&api, started, Some(self.wait)).await?;
-            if may_empty && self.allow_empty {
-                eprintln!(
-                    "Shards that restarted empty have no functions: load yours with FUNCTION LOAD REPLACE."
-                );
-            }
-            eprintln!("All shards work again. `quorate status` shows when they have all their replicas.");
-            Ok(())
-        })
+            )),
+            other => other,
+        })?;
+        if self.json {
+            print_json(&json!(plan))?;
+        } else {
+            self.print(&plan);
+        }
+        if self.dry_run || plan.is_fenced && plan.shards.is_empty() {
+            return Ok(());
+        }
+        self.confirmation.ask_for(
+            "recover",
+            &format!(
+                "This concerns {}, and cannot be undone.",
+                counted(plan.shards.len(), "shard", "shards")
+            ),
+        )?;
+        let may_empty = plan.shards.iter().any(|shard| shard.outcome == ShardOutcome::NoCopy);
+        let started = self.request(&api, true).await?.job;
+        let started =
+            started.ok_or_else(|| Failure::new("the node has started no job: repeat the command"))?;
+        job::follow(&api, started, Some(self.wait)).await?;
+        if may_empty && self.allow_empty {
+            eprintln!(
+                "Shards that restarted empty have no functions: load yours with FUNCTION LOAD REPLACE."
+            );
+        }
+        eprintln!("All shards work again. `quorate status` shows when they have all their replicas.");
+        Ok(())
     }
 
     async fn request(&self, api: &Api, execute: bool) -> Result<RecoveryPlan, Failure> {

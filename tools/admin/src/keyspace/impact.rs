@@ -1,0 +1,88 @@
+//! What a change means for the data and the clients of a keyspace, according to the nodes that respond.
+
+use crate::api::Api;
+use quorate_command::output::counted;
+use quorate_health::status::NodeStatus;
+use quorate_health::text::{bytes, time};
+use quorate_health::{Health, KeyspaceHealth, assess};
+use quorate_node::declaration::{Keyspace, Strength};
+
+pub(super) struct Impact {
+    statuses: Vec<NodeStatus>,
+    health: Health,
+}
+
+impl Impact {
+    /// Without statuses, the texts say that the figures are unknown.
+    pub async fn fetch(api: &Api) -> Impact {
+        let statuses: Vec<NodeStatus> = api.get("/v1/statuses").await.unwrap_or_default();
+        Impact { health: assess(&statuses, &[]), statuses }
+    }
+
+    fn keyspace(&self, name: &str) -> Option<&KeyspaceHealth> {
+        self.health.keyspaces.iter().find(|keyspace| keyspace.name == name)
+    }
+
+    /// Such as `5000 keys (312 KiB)`.
+    pub fn content(&self, name: &str) -> String {
+        let Some(keyspace) = self.keyspace(name) else { return "an unknown number of keys".to_owned() };
+        let at_least = if keyspace.uncounted_shards.is_empty() { "" } else { "at least " };
+        format!(
+            "{at_least}{} ({})",
+            counted(keyspace.keys as usize, "key", "keys"),
+            bytes(keyspace.len_bytes)
+        )
+    }
+
+    /// The reasons to ask before a change, each in a line.
+    pub fn risks(&self, was: &Keyspace, now: &Keyspace) -> Vec<String> {
+        let name = &was.name;
+        let mut risks = Vec::new();
+        let differences = was.differences(now);
+        if differences
+            .iter()
+            .any(|difference| difference.strength == Strength::Weaker && difference.setting != "read_only")
+        {
+            risks.push(format!("Keyspace {name} has {}, and gets weaker guarantees.", self.content(name)));
+        }
+        let len_bytes = self.keyspace(name).map_or(0, |keyspace| keyspace.len_bytes);
+        let is_new = (was.quota_bytes, was.eviction) != (now.quota_bytes, now.eviction);
+        if let Some(limit) = now.quota_bytes.map(|limit| limit.0).filter(|limit| is_new && *limit < len_bytes)
+        {
+            let effect = match now.hard_quota() {
+                Some(_) => "refuses writes that add data".to_owned(),
+                None => {
+                    format!("evicts about {} % of its data", ((len_bytes - limit) * 100).div_ceil(len_bytes))
+                }
+            };
+            risks.push(format!(
+                "With a limit of {} for {}, keyspace {name} {effect}.",
+                bytes(limit),
+                bytes(len_bytes)
+            ));
+        }
+        if now.may_split() && !was.may_split() {
+            risks.push("Only a conversion, which copies all keys, removes the shards again.".to_owned());
+            risks.push(self.unshardable(name));
+        }
+        risks
+    }
+
+    fn unshardable(&self, name: &str) -> String {
+        let reports = self.statuses.iter().filter_map(|status| status.keyspace(name));
+        let commands = reports
+            .flat_map(|report| &report.shards)
+            .filter_map(|shard| shard.replica.as_ref()?.unshardable.as_ref());
+        if let Some(last) = commands.max_by_key(|command| command.unix_s) {
+            let age = time(self.health.unix_s.saturating_sub(last.unix_s).max(1) * 1000);
+            return format!(
+                "A client would fail: {age} ago, it used {} beyond the limits of shards.",
+                last.name
+            );
+        }
+        match self.statuses.iter().map(|status| status.uptime_ms).min() {
+            Some(ms) => format!("In the last {}, the nodes that respond saw no such command.", time(ms)),
+            None => "It is unknown whether clients use such commands.".to_owned(),
+        }
+    }
+}
