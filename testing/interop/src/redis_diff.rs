@@ -8,6 +8,7 @@ use crate::redis_cluster::{Endpoint, Kind, TARGET_USAGE, Target};
 use crate::redis_differences::Differences;
 use quorate_redis_oracle::{Connection, Pair, Script, Server, compare, compare_clients, reason, sequence};
 use quorate_resp::Protocol;
+use quorate_types::Rng;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -17,7 +18,7 @@ const USAGE: &str = "options:
   --sequences N          sequences for each version of the protocol (1000)
   --seed N               seed of the first sequence (1)
   --restarts N           in so many sequences, kill and restart nodes (6)
-  --splits N             in so many sequences, split a shard or convert the keyspace (0)";
+  --splits N             in so many sequences, split a shard or convert the keyspace at a random step (0)";
 const PROTOCOLS: [Protocol; 2] = [Protocol::Resp2, Protocol::Resp3];
 /// The step before which nodes are restarted. Most keys exist then, and some writes still follow.
 const RESTART_STEP: usize = 15;
@@ -111,8 +112,11 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
         let mut theirs = redis.connect(protocol);
         let mut ours = Connection::open(endpoint.address(), protocol);
         let mut pair = Pair::new(&mut theirs, protocol).beside(&mut ours);
-        let outcome = pair.run_some(&steps[..RESTART_STEP]);
-        if outcome.is_ok() && number * options.restarts >= (restarts + 1) * total {
+        let must_restart = number * options.restarts >= (restarts + 1) * total;
+        let pause =
+            if must_restart { RESTART_STEP } else { Rng::new(seed).below(steps.len() as u64) as usize };
+        let outcome = pair.run_some(&steps[..pause]);
+        if outcome.is_ok() && must_restart {
             endpoint.restart(restarts as usize)?;
             pair.reconnect(Connection::open(endpoint.address(), protocol));
             restarts += 1;
@@ -121,7 +125,7 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
             endpoint.reshard(splits)?;
             splits += 1;
         }
-        let outcome = outcome.and_then(|()| pair.run(&steps[RESTART_STEP..]));
+        let outcome = outcome.and_then(|()| pair.run(&steps[pause..]));
         if let Ok(differed) = &outcome {
             compared += steps.len();
             differed.iter().for_each(|command| *free.entry(command.clone()).or_default() += 1);

@@ -1,4 +1,5 @@
 //! The long form: three nodes under load, of which one is restarted again and again, and one is replaced.
+//! During each of these faults, a job copies a keyspace that clients write to.
 //!
 //! **Invariant.** The first node is never restarted, so a leak cannot hide behind restarts.
 
@@ -30,6 +31,7 @@ const DOWNTIME: Duration = Duration::from_secs(10);
 const CLEAN_UP_TIME: Duration = Duration::from_secs(30);
 
 struct Run<'a> {
+    binary: &'a Path,
     dir: &'a Path,
     begun: Instant,
     clients: Rc<Clients>,
@@ -52,7 +54,7 @@ pub async fn run(binary: &Path, dir: &Path, length: Duration) -> Result<(), Stri
     let begun = Instant::now();
     let report = RefCell::default();
     let meters = RefCell::default();
-    let run = Run { dir, begun, clients, report, meters, bound_from: Cell::new(Some(begun)) };
+    let run = Run { binary, dir, begun, clients, report, meters, bound_from: Cell::new(Some(begun)) };
     nodes.iter().for_each(|node| run.measure_from_now(node));
 
     let outcome = tokio::select! {
@@ -93,15 +95,29 @@ impl Run<'_> {
                 sleep_until(end.min(Instant::now() + SAMPLE_INTERVAL).into()).await;
                 nodes.iter_mut().try_for_each(Node::check_alive)?;
             }
+            if phase == phases {
+                break;
+            }
+            let copy = self.start_command(&nodes[0], "keyspace copy sharded copied --shards 2 --wait 3m");
             match phase {
-                _ if phase == phases => break,
                 REPLACED_AFTER_PHASE => self.replace(setup, nodes).await?,
                 _ if phase % 2 == 0 => self.restart(&mut nodes[1], "KILL", "kill").await?,
                 _ => self.restart(&mut nodes[1], "TERM", "restart").await?,
             }
+            let copied = copy.await?;
+            println!("{} {}", self.clock(), copied.trim());
+            self.start_command(&nodes[0], "keyspace delete copied --keep 0s --yes").await?;
             self.bound_from.set(Some(Instant::now() + CLEAN_UP_TIME));
         }
         Ok(())
+    }
+
+    /// Starts a command of `quorate` at once. The future has its output.
+    fn start_command(&self, node: &Node, line: &str) -> impl Future<Output = Result<String, String>> + use<> {
+        let mut command = std::process::Command::new(self.binary);
+        command.args(line.split(' ')).args(["--endpoints", &node.addresses.client]);
+        let running = tokio::task::spawn_blocking(move || crate::process::output(&mut command));
+        async { running.await.map_err(|panic| panic.to_string())? }
     }
 
     async fn restart(&self, node: &mut Node, signal: &str, label: &'static str) -> Result<(), String> {
