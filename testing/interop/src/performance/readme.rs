@@ -1,6 +1,7 @@
 //! The figures in README.
 
 use super::etcd_requests::{DEFAULT_TIMEOUTS, EQUAL_TIMEOUTS, ETCD, MANY_PUTS};
+use super::redis_commands::{ONE_SHARD, PIPELINED_SET, PLAIN_SET, VALKEY};
 
 use super::results::{GAP, QUORATE, Results, THROUGHPUT, readable};
 use super::verdict::{Outcome, compare, compare_loads};
@@ -16,9 +17,22 @@ pub fn with_figures(readme: &str, results: &Results) -> Result<String, String> {
     let parts = readme.split_once(START).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
     let (before, after) =
         parts.ok_or_else(|| format!("README.md needs the lines {} and {END}", START.trim()))?;
-    let figures = [writes, failover, redis_commands].map(|figure| figure(results));
+    let figures = [replicated_sets, writes, failover, redis_commands].map(|figure| figure(results));
     let list: String = figures.into_iter().flatten().map(|figure| figure + "\n").collect();
     Ok(format!("{before}{START}\n{list}\n{END}{after}"))
+}
+
+fn replicated_sets(results: &Results) -> Option<String> {
+    let rate =
+        |section, load, server| Some(readable(results.summary([section, load, server, THROUGHPUT])?.median));
+    Some(format!(
+        "- **Redis writes, three durable nodes:** {} `SET` per second, and {} pipelined. One syncing Valkey without \
+         replicas: {} and {}.",
+        rate("shards", PLAIN_SET, ONE_SHARD)?,
+        rate("shards", PIPELINED_SET, ONE_SHARD)?,
+        rate("syncing", PLAIN_SET, VALKEY)?,
+        rate("syncing", PIPELINED_SET, VALKEY)?
+    ))
 }
 
 fn writes(results: &Results) -> Option<String> {

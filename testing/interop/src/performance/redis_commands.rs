@@ -12,7 +12,9 @@ use std::process::Command;
 use std::thread;
 
 pub const VALKEY: &str = "Valkey";
-const PLAIN_SET: &str = "`SET`";
+pub const ONE_SHARD: &str = "1 shard";
+pub const PIPELINED_SET: &str = "`SET`, pipelined";
+pub const PLAIN_SET: &str = "`SET`";
 const PIPELINED_ZADD: &str = "`ZADD`, pipelined";
 const SERVERS: [&str; 3] = [QUORATE, VALKEY, "Redis"];
 
@@ -42,7 +44,7 @@ const LOADS: [Load; 9] = [
     Load { name: "`GET`, pipelined", command: GET, connections: 50, pipeline: 16 },
     Load { name: "`SET`, 1 connection", command: SET, connections: 1, pipeline: 1 },
     Load { name: PLAIN_SET, command: SET, connections: 50, pipeline: 1 },
-    Load { name: "`SET`, pipelined", command: SET, connections: 50, pipeline: 16 },
+    Load { name: PIPELINED_SET, command: SET, connections: 50, pipeline: 16 },
     Load { name: "`ZREVRANK`, pipelined", command: ZREVRANK, connections: 50, pipeline: 16 },
     Load { name: "`ZADD`", command: ZADD, connections: 50, pipeline: 1 },
     Load { name: PIPELINED_ZADD, command: ZADD, connections: 50, pipeline: 16 },
@@ -55,7 +57,7 @@ const LOADS: [Load; 9] = [
 ];
 const SHARD_LOADS: [Load; 2] = [
     Load { name: PLAIN_SET, command: SET, connections: 16, pipeline: 1 },
-    Load { name: "`SET`, pipelined", command: SET, connections: 16, pipeline: 16 },
+    Load { name: PIPELINED_SET, command: SET, connections: 16, pipeline: 16 },
 ];
 const MEMBERS_PER_COMMAND: u64 = 1000;
 
@@ -92,7 +94,7 @@ pub fn measure(session: &mut Session<'_>, board: &[Vec<Bytes>]) -> Result<(), St
         }
     }
 
-    for (shards, name) in session.in_turn([(1, "1 shard"), (16, "16 shards"), (128, "128 shards")]) {
+    for (shards, name) in session.in_turn([(1, ONE_SHARD), (16, "16 shards"), (128, "128 shards")]) {
         session.step(name, |session| sharded(session, shards, name))?;
     }
     Ok(())
