@@ -1,4 +1,4 @@
-//! Checks numbers in documents against the constants that they repeat, and the length of the README.
+//! Checks numbers in documents against the constants that they repeat, and the length of the README and the manual.
 //!
 //! A comment right after a number names its constant, and the end of that file's path:
 //! `32 MiB<!-- VALUE_LEN_MAX_BYTES in write_limits.rs -->`.
@@ -8,6 +8,9 @@ use crate::tree::Tree;
 
 /// Words of `README.md`, as `wc -w` counts them.
 const MAX_README_WORDS: usize = 900;
+/// Words of the pages that users read by task. The reference and the internals do not count.
+const MAX_MANUAL_WORDS: usize = 45_000;
+const MANUAL: [&str; 4] = ["docs/start/", "docs/concepts/", "docs/using/", "docs/operating/"];
 /// The units in documents. Times are compared in milliseconds.
 const UNITS: [(&str, u64); 8] = [
     ("KiB", 1 << 10),
@@ -32,6 +35,14 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
     if tree.file("README.md").is_some_and(|file| file.text.split_whitespace().count() > MAX_README_WORDS) {
         let what = format!("is over {MAX_README_WORDS} words: move details to a page in docs");
         found.push(Violation::new("README.md", 0, what));
+    }
+    let pages = tree.ending(".md").filter(|file| MANUAL.iter().any(|dir| file.path.starts_with(dir)));
+    let words: usize = pages.map(|file| file.text.split_whitespace().count()).sum();
+    if words > MAX_MANUAL_WORDS {
+        let what = format!(
+            "the manual has {words} words, over {MAX_MANUAL_WORDS}: move rare cases to the reference"
+        );
+        found.push(Violation::new("docs/SUMMARY.md", 0, what));
     }
     found
 }
