@@ -230,3 +230,19 @@ fn the_limit_of_whole_values_is_the_same_before_and_after_a_split() {
         cluster.run("keyspace split redis");
     }
 }
+
+#[test]
+fn a_leaderboard_moves_to_a_keyspace_without_a_leader_if_its_rules_merge() {
+    let cluster = Cluster::start(&crate::cluster::steady().nodes(1).users("pw"));
+    let mut redis = crate::teams::Redis::log_in(&cluster, 0, "root");
+    redis.until("LB.CREATE sums MERGE sum", "OK");
+    redis.check("LB.ADD sums 40 ann", "40");
+    redis.check("LB.CREATE timed TIES time", "OK");
+    assert!(
+        cluster
+            .run("keyspace alter redis --level causal --dry-run")
+            .contains("cannot hold 1 key:\n  - timed")
+    );
+    cluster.run("keyspace alter redis --level causal --leave-keys --yes");
+    redis.check("LB.ADD sums 2 ann", "42");
+}

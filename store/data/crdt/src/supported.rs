@@ -4,7 +4,7 @@
 //! can be merged with whatever other replicas write at the same time.
 
 use crate::bitmap::BITS_MAX;
-use quorate_redis_data::{Command, Group, declares_leaderboard, parse_score};
+use quorate_redis_data::{Command, Group, RULES_FIELD, declares_leaderboard, parse_score, rules_merge};
 use quorate_resp::{Reply, parse_integer};
 use quorate_types::Bytes;
 use std::ops::Range;
@@ -218,7 +218,9 @@ pub(crate) fn conflict(command: &Command) -> Option<&'static str> {
         _ if spec.is_read() => return None,
         // Restoring a backup writes the rules in this way.
         _ if spec.group == Group::Hash && declares_leaderboard(spec.name, command.arguments()) => {
-            return Some("LB.CREATE declares leaderboards");
+            let mut rules = command.arguments()[2..].chunks_exact(2).filter(|pair| pair[0] == RULES_FIELD);
+            let merges = spec.name == "hset" && rules.all(|pair| rules_merge(&pair[1]));
+            return (!merges).then_some(LEADERBOARD);
         }
         "setbit" if parse_integer(&command.arguments()[2]) >= Some(BITS_MAX.into()) => {
             return Some(LONG_BITMAP);

@@ -97,7 +97,9 @@ pub use cache_budget::{CacheBudget, CacheShare, CacheUsage, ProcessMemory, Shard
 pub use codec::{EncodedEffects, decode_effects, encode_effects};
 pub use command::{Command, DATABASES_DEFAULT, ResourceLimit};
 pub use commands::hyper_log_log::{hyper_log_log_of, hyper_log_log_union};
-pub use commands::leaderboard::{OTHER_SCORES, RULES_FIELD, Spread, declares_leaderboard, needs_one_shard};
+pub use commands::leaderboard::{
+    OTHER_SCORES, RULES_FIELD, Spread, declares_leaderboard, needs_one_shard, rules_merge,
+};
 pub use commands::scan::scan_cursor;
 pub use dataset::Dataset;
 pub use effect::{Applied, Change, Effect, Expiry};

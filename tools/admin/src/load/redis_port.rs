@@ -284,12 +284,12 @@ fn misfits(keyspace: &Keyspace, databases: &[u16], file: &ValueFile) -> Vec<Stri
         file.misfits.iter().filter(|((database, _), _)| databases.contains(database))
     {
         let is_refused = match obstacle {
-            Obstacle::List | Obstacle::Stream | Obstacle::FieldExpiry | Obstacle::Functions => {
-                !target.has_leader
-            }
+            Obstacle::List
+            | Obstacle::Stream
+            | Obstacle::FieldExpiry
+            | Obstacle::Leaderboard
+            | Obstacle::Functions => !target.has_leader,
             Obstacle::LeaderboardInOneShard => target.has_leader && target.is_sharded,
-            // The file may be the backup of such a keyspace.
-            Obstacle::Leaderboard => false,
         };
         if is_refused {
             let keys = counted(*keys as usize, "key", "keys");

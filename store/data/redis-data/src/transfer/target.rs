@@ -18,7 +18,7 @@ pub enum Obstacle {
     Stream,
     #[error("fields with a time to live need a leader")]
     FieldExpiry,
-    #[error("a leaderboard can be moved only into a keyspace with a leader")]
+    #[error("a leaderboard with TIES time or SHARDS needs a keyspace with a leader")]
     Leaderboard,
     #[error("a leaderboard in a sharded keyspace can have braces in its name only as a {{tag}}: rename it")]
     LeaderboardInOneShard,

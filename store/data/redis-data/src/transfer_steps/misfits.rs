@@ -1,6 +1,6 @@
 //! Finds the values that a kind of keyspace cannot hold.
 
-use crate::commands::leaderboard::{RULES_FIELD, needs_one_shard};
+use crate::commands::leaderboard::{RULES_FIELD, needs_one_shard, rules_merge};
 use crate::dataset::Dataset;
 use crate::inspect::Held;
 use crate::slot::{can_be_tag, has_tag};
@@ -23,7 +23,7 @@ impl Target {
             }
             Value::Hash(hash) => {
                 let rules = hash.get(RULES_FIELD)?;
-                if !self.has_leader {
+                if !self.has_leader && !rules_merge(&rules) {
                     return Some(Obstacle::Leaderboard);
                 }
                 // Its scores would be in other slots than its rules.

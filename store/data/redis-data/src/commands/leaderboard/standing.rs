@@ -60,6 +60,13 @@ pub fn needs_one_shard(rules: &[u8]) -> bool {
     Rules::parse(rules.split(|byte| *byte == b' ')).is_ok_and(|rules| rules.shards.is_none())
 }
 
+/// Whether these are the rules of a leaderboard that needs no leader.
+#[must_use]
+pub fn rules_merge(rules: &[u8]) -> bool {
+    Rules::parse(rules.split(|byte| *byte == b' '))
+        .is_ok_and(|rules| rules.shards.is_none() && rules.ties == Ties::Member)
+}
+
 /// Whether the command writes the rules of a leaderboard: `LB.CREATE`, or a write to the hash that contains them, as
 /// when a backup is loaded. This gives access to the keys of its scores.
 #[must_use]
