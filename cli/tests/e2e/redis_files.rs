@@ -226,3 +226,20 @@ fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
         format!("{:?}", send_request(&mut new, "INFO stats")).contains("expired_keys:1")
     });
 }
+
+#[test]
+fn files_that_lack_a_shard_are_refused() {
+    let cluster = crate::cluster::Cluster::start(&crate::cluster::steady().nodes(1));
+    let dir = tempfile::tempdir().unwrap();
+    let [low, high] = [0..=127, 128..=255].map(|buckets: std::ops::RangeInclusive<u8>| {
+        let path = format!("{}/{}.rdb", dir.path().display(), buckets.start());
+        let mut file = quorate_redis_data::rdb::Writer::new(Vec::new(), "test", "1").unwrap();
+        file.buckets(&buckets.collect::<Vec<_>>()).unwrap();
+        std::fs::write(&path, file.finish().unwrap().0).unwrap();
+        path
+    });
+    let refused = run(&["import", &low, "--to", &cluster[0].addresses.redis]);
+    assert!(!refused.status.success() && said(&refused).contains("128 of 256"), "{refused:?}");
+    assert!(cluster.run(&format!("import {low} --allow-incomplete")).contains("128 of 256"));
+    assert!(!cluster.run(&format!("import {low} {high}")).contains("of 256"));
+}

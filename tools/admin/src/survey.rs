@@ -231,6 +231,20 @@ pub(crate) async fn keyspaces(connection: &ConnectionArgs) -> Result<Vec<Keyspac
     Err(Failure::Unreachable(failure))
 }
 
+/// The ports for Redis clients of the nodes that respond. Fails if there is none.
+pub(crate) async fn redis_addresses(connection: &ConnectionArgs) -> Result<Vec<String>, Failure> {
+    let survey = Survey::new(discover(connection).await, Vec::new());
+    survey.check_login()?;
+    let addresses: Vec<String> =
+        survey.endpoints.iter().filter_map(Endpoint::redis_address).map(str::to_owned).collect();
+    if addresses.is_empty() {
+        return Err(Failure::Unreachable(
+            "no node at --endpoints names a port for Redis clients: use --to".to_owned(),
+        ));
+    }
+    Ok(addresses)
+}
+
 /// A page of a node, or the reason why there is none.
 async fn page<T: DeserializeOwned>(
     connection: &ConnectionArgs,

@@ -103,6 +103,10 @@ impl Shards {
             drop(shard.split_off(next));
         }
         let is_wanted = self.only_shards.as_ref().is_none_or(|only| only.contains(&number));
+        // If its leader changes between the dumps of two nodes, a shard can be in neither of them.
+        if self.only_shards.is_some() {
+            self.writer.note_part(if is_wanted { shard.buckets() } else { 0..0 })?;
+        }
         if is_wanted { self.writer.add(&shard, wall_clock_ahead_ms(rows)?) } else { Ok(()) }
     }
 }

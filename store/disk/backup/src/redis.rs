@@ -31,6 +31,11 @@ impl<W: Write> DumpWriter<W> {
         })
     }
 
+    /// Notes that the file has only a part of the keyspace, which includes these buckets.
+    pub fn note_part(&mut self, buckets: std::ops::Range<u16>) -> Result<(), ExportError> {
+        Ok(self.writer.buckets(&buckets.map(|bucket| bucket as u8).collect::<Vec<_>>())?)
+    }
+
     /// Writes all rows of a keyspace with one shard.
     pub fn add_tables(&mut self, rows: &dyn Snapshot, ahead_ms: i64) -> Result<(), ExportError> {
         let chunks = Dataset::chunks(rows)?;

@@ -10,6 +10,8 @@ use quorate_command::args::tcp_address;
 use quorate_command::connection::block_on;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
+use quorate_types::BUCKETS;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 pub(super) fn import(command: &Command, paths: &[PathBuf]) -> Result<(), Failure> {
@@ -21,12 +23,24 @@ pub(super) fn import(command: &Command, paths: &[PathBuf]) -> Result<(), Failure
     // A wrong address should not wait for a large file.
     block_on(async { port.connect().await.map(drop) })?;
     let mut reader = DumpReader::new(now(), now(), None).map_err(failed)?;
+    let mut parts = Vec::new();
     for path in paths {
-        dumps::read(path, &mut reader, |_| Ok(()))?;
+        parts.extend(dumps::read(path, &mut reader, |_| Ok(()))?);
+    }
+    let found = parts.iter().flatten().collect::<BTreeSet<_>>().len();
+    let is_incomplete = !parts.is_empty() && found < usize::from(BUCKETS);
+    let missing = format!("the keys of {} of {BUCKETS} buckets", usize::from(BUCKETS) - found);
+    if is_incomplete && !command.allow_incomplete {
+        return Err(Failure::new(format!(
+            "nothing was written: the files lack {missing}. The file of a node is missing, or a leader has changed \
+             between two files. Use `quorate snapshot save`, or import the rest with --allow-incomplete"
+        )));
     }
     let dump = Dump::of(reader, command.options.skip_unsupported)?;
     let source = counted(paths.len(), "dump file", "dump files");
     let mut report = dump.report(if paths.len() == 1 { "the file" } else { "the files" });
+    report.incomplete |= is_incomplete;
+    report.left_behind.extend(is_incomplete.then_some(missing));
 
     let files = Files { values: &dump.file, checks: &dump.file };
     block_on(async {

@@ -37,7 +37,7 @@ pub struct Command {
     /// rediss://, valkeys:// and etcds:// use TLS. /N after the port selects one database. Or dump files (RDB): for a Redis Cluster, one of each primary
     #[arg(value_name = "URL|FILE", required = true)]
     sources: Vec<String>,
-    /// Addresses of nodes that get the data, comma-separated [default: 127.0.0.1:6379 for Redis, --endpoints for etcd]
+    /// Addresses of nodes that get the data, comma-separated [default: the nodes of --endpoints, or this machine]
     #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
     to: Vec<String>,
     /// Apply changes of the source until this command is stopped
@@ -46,6 +46,9 @@ pub struct Command {
     /// End --follow without reading the source again. The pause is shorter, and the report says "not compared"
     #[arg(long, requires = "follow")]
     no_compare: bool,
+    /// Import dump files of Quorate nodes although some shards are in none of them
+    #[arg(long, conflicts_with_all = ["follow", "SourceTls"])]
+    allow_incomplete: bool,
     #[command(flatten)]
     options: LoadOptions,
     #[command(flatten)]
@@ -55,7 +58,12 @@ pub struct Command {
 }
 
 impl Command {
-    pub fn run(self) -> Result<(), Failure> {
+    pub fn run(mut self) -> Result<(), Failure> {
+        let is_etcd = self.sources[0].parse::<Source>().is_ok_and(|source| matches!(source.kind, Kind::Etcd));
+        // The usual address may be another server than the cluster that the user has named.
+        if self.to.is_empty() && !is_etcd && !self.connection.endpoints.is_empty() {
+            self.to = block_on(crate::survey::redis_addresses(&self.connection))?;
+        }
         if let [url] = &self.sources[..]
             && url.contains("://")
         {
@@ -66,10 +74,12 @@ impl Command {
         }
         let paths: Vec<PathBuf> = self.sources.iter().map(PathBuf::from).collect();
         if self.follow
+            || self.source_tls != SourceTls::default()
             || self.sources.iter().any(|source| source.contains(':') && !Path::new(source).exists())
         {
             return Err(Failure::Usage(
-                "name either one server, such as redis://HOST:PORT, or files without --follow".to_owned(),
+                "name either one server, such as redis://HOST:PORT, or files without --follow and --source-*"
+                    .to_owned(),
             ));
         }
         files::import(&self, &paths)

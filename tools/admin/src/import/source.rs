@@ -69,7 +69,7 @@ fn user_of(text: &str) -> Result<User, String> {
     Ok(User { name: decoded(name)?, password: decoded(password)? })
 }
 
-#[derive(clap::Args, Debug)]
+#[derive(clap::Args, Default, PartialEq, Debug)]
 pub(super) struct SourceTls {
     /// CA bundle to verify the source with [default: the system's]
     #[arg(long = "source-cacert", value_name = "FILE")]

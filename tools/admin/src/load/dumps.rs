@@ -5,7 +5,7 @@ use quorate_backup::{DumpReader, ValueFile};
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, progress_line};
 use quorate_redis_data::rdb::{self, HEADER_LEN_BYTES, Item, Kind, Reader};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::Path;
@@ -39,12 +39,12 @@ pub(crate) fn unreadable(path: &Path, error: &quorate_redis_data::rdb::ReadError
     Failure::new(format!("{}: {error}", path.display()))
 }
 
-/// Adds the content of a file. `check_key` gets each of its keys first.
+/// Adds the content of a file. `check_key` gets each of its keys first. Returns [`Reader::into_buckets`].
 pub(crate) fn read(
     path: &Path,
     into: &mut DumpReader,
     check_key: impl Fn(&[u8]) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+) -> Result<Option<BTreeSet<u8>>, Failure> {
     let invalid = |error| Failure::new(format!("nothing was written: {error}"));
     let progress = progress_line("read {human_pos} keys");
     let mut reader = open(path)?;
@@ -55,7 +55,8 @@ pub(crate) fn read(
         }
         into.add(item).map_err(invalid)?;
     }
-    into.end_key().map_err(invalid)
+    into.end_key().map_err(invalid)?;
+    Ok(reader.into_buckets())
 }
 
 /// The content of some files.
@@ -74,7 +75,7 @@ impl Dump {
         let unsupported = KeyCounts(unsupported);
         if unsupported.keys() > 0 && !skips_unsupported {
             return Err(Failure::new(format!(
-                "nothing was written: Quorate does not have the types of {}. `quorate import` and `quorate import` leave \
+                "nothing was written: Quorate does not have the types of {}. `quorate import` leaves \
                  them out with --skip-unsupported",
                 unsupported.text()
             )));

@@ -20,6 +20,8 @@ pub const VALKEY_VERSION: u32 = 80;
 pub const VERSION_WRITTEN: u32 = 8;
 /// From this version on, files end with a checksum.
 pub const VERSION_WITH_SUM: u32 = 5;
+/// The property of a file with only a part of a keyspace. Each of its bytes is a bucket whose keys the file has.
+pub const BUCKETS_PROPERTY: &str = "quorate-buckets";
 
 /// Records other than keys.
 pub mod record {

@@ -10,7 +10,7 @@ use crate::rdb::packed::{integers, listpack, ziplist, zipmap};
 use crate::rdb::{skip, stream};
 use bytes::Bytes;
 use quorate_resp::parse_integer;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::Read;
 
 /// In lists of listpacks, marks a node with a single element.
@@ -26,6 +26,7 @@ pub struct Reader<R> {
     format: Format,
     database: u64,
     stream_database: u64,
+    buckets: Option<BTreeSet<u8>>,
     /// The encoding of the current value, and the number of its remaining parts or packs.
     packing: u8,
     left: u64,
@@ -114,6 +115,7 @@ impl<R: Read> Reader<R> {
             format,
             database: 0,
             stream_database: 0,
+            buckets: None,
             packing: 0,
             left: 0,
             key: Bytes::new(),
@@ -153,6 +155,11 @@ impl<R: Read> Reader<R> {
         self.stream_database
     }
 
+    /// The buckets of a file that says that it has only some. Known at its end.
+    pub fn into_buckets(self) -> Option<BTreeSet<u8>> {
+        self.buckets
+    }
+
     fn read_property(&mut self) -> Result<(), ReadError> {
         let name = self.input.string()?;
         let value = self.input.string()?;
@@ -161,6 +168,8 @@ impl<R: Read> Reader<R> {
                 parse_integer(&value).ok_or_else(|| self.input.damaged("the number of a database"))?;
             // A negative number means that the stream begins with `SELECT`.
             self.stream_database = number.max(0).unsigned_abs();
+        } else if name == super::layout::BUCKETS_PROPERTY {
+            self.buckets.get_or_insert_default().extend(value);
         }
         Ok(())
     }

@@ -84,6 +84,16 @@ impl<W: Write> Writer<W> {
         self.string(name)
     }
 
+    /// Notes that the file has only a part of a keyspace, and that this includes these buckets. Redis ignores it.
+    ///
+    /// # Errors
+    /// If the output fails.
+    pub fn buckets(&mut self, buckets: &[u8]) -> io::Result<()> {
+        self.put(&[record::AUX])?;
+        self.string(super::layout::BUCKETS_PROPERTY.as_bytes())?;
+        self.string(buckets)
+    }
+
     /// Writes a library of functions.
     ///
     /// # Errors
