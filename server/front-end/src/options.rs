@@ -99,6 +99,8 @@ pub struct ServerOptions {
     pub memory: Memory,
     /// Drives the sagas of the node. Its ports share it; without it, the HTTP API has none.
     pub sagas: Option<Sagas>,
+    /// The setting `saga-hosts`, so that members can compare it.
+    pub saga_hosts: std::collections::BTreeSet<String>,
     pub port: Port,
     /// Calls that take longer are logged.
     pub slow_call: Duration,
@@ -141,6 +143,7 @@ impl Default for ServerOptions {
             client_watchers_max: 1 << 17,
             memory: Memory::default(),
             sagas: None,
+            saga_hosts: [].into(),
             port: Port::default(),
             slow_call: SLOW_CALL,
             tls: None,

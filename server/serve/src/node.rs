@@ -226,7 +226,7 @@ impl Args {
         self.options.log.start("info")?;
         log_notices(&unknown_variables);
         let traces = self.options.traces.start()?;
-        let saga_hosts = self.options.saga_hosts.take();
+        let saga_hosts = self.options.saga_hosts.clone();
         let saga_credentials = self.options.saga_credentials.take();
         let mut stop = StopSignals::of_service()?;
         let socket_mode = self.options.listen.socket_mode()?;
@@ -490,6 +490,7 @@ impl Options {
         let mut serving = ServerOptions { auth: self.auth.options()?, ..ServerOptions::default() };
         serving.slow_call = self.slow_request.map_or(serving.slow_call, |Period(time)| time);
         serving.cors = self.cors.as_deref().map(list);
+        serving.saga_hosts.extend(self.saga_hosts.as_deref().into_iter().flat_map(list));
         serving.console = self.no_console != Some(true);
         serving.host_whitelist = self.host_whitelist.as_deref().map(list);
         self.limits.apply(&mut serving);

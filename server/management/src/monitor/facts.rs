@@ -147,6 +147,7 @@ fn settings(server: &Server) -> BTreeMap<String, String> {
                 .filter(|address| !address.is_empty())
                 .map_or_else(off, |_| "on".to_owned()),
         ),
+        ("saga-hosts", format!("{:?}", Vec::from_iter(&server.options.saga_hosts))),
         ("max-txn-ops", server.options.txn_operations_max.to_string()),
     ];
     all.map(|(flag, value)| (flag.to_owned(), value)).into()

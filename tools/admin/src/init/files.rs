@@ -245,6 +245,9 @@ key-file = \"{INSTALLED}/node-key.pem\"
 # Clients have to log in. The file has the first password of the user root
 initial-root-password-file = \"{INSTALLED}/{PASSWORD_FILE}\"
 
+# Sagas call only these hosts. Use the same list on all nodes
+# saga-hosts = \"payments:8443,inventory:8443\"
+
 # /metrics and health checks, in plain text: they contain no data
 listen-metrics = \"{listen}:{METRICS_PORT}\"
 
