@@ -167,7 +167,7 @@ spec:
 
 {{/* The settings that all nodes have in common, in TOML. JSON's strings, numbers and arrays are valid there. */}}
 {{- define "quorate.settings" -}}
-{{- $own := dict "data" "/var/lib/quorate/data" "cluster-token" (include "quorate.id" .) -}}
+{{- $own := dict "data-dir" "/var/lib/quorate/data" "cluster-token" (include "quorate.id" .) -}}
 {{- range $name, $port := dict "client" 2379 "peer" 2380 "metrics" 2381 "redis" 6379 -}}
   {{- $_ := set $own (print "listen-" $name) (printf "%s:%d" $.Values.listenAddress $port) -}}
 {{- end -}}
@@ -201,7 +201,7 @@ spec:
 {{- $memory := ((.Values.resources).limits).memory | default ((.Values.resources).requests).memory -}}
 {{- if and $memory (not (hasKey .Values.settings "memory-limit")) -}}
   {{- $unit := get (dict "M" 1e6 "G" 1e9 "Mi" 1048576 "Gi" 1073741824) (regexFind "[A-Za-z]+" $memory) -}}
-  {{- $_ := set $own "memory-limit" (printf "%dM" (div (mulf (regexFind "[0-9.]+" $memory) $unit 0.75 | int64) 1048576)) -}}
+  {{- $_ := set $own "memory-limit" (printf "%dMi" (div (mulf (regexFind "[0-9.]+" $memory) $unit 0.75 | int64) 1048576)) -}}
 {{- end -}}
 {{- range $key, $value := merge $own .Values.settings }}
 {{ $key }} = {{ toJson $value }}
