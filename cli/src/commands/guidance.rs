@@ -2,6 +2,7 @@
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use std::ffi::OsString;
 
 /// The first help. A summary is shorter than the description of its command, so that it fits in a line.
 const GROUPS: [(&str, &[(&str, &str)]); 5] = [
@@ -54,7 +55,8 @@ const GROUPS: [(&str, &[(&str, &str)]); 5] = [
 ];
 
 /// The verb for each action, and what etcdctl, toxiproxy-cli, SQL and shells call it.
-pub(super) const VERBS: [(&str, &[&str]); 5] = [
+pub(super) const VERBS: [(&str, &[&str]); 6] = [
+    ("put", &["set"]),
     ("create", &["add"]),
     ("list", &["ls"]),
     ("show", &["inspect", "describe"]),
@@ -63,7 +65,9 @@ pub(super) const VERBS: [(&str, &[&str]); 5] = [
 ];
 
 /// Words that people try, and that are the name of no command.
-const GUESSES: [(&str, &[&str]); 5] = [
+const GUESSES: [(&str, &[&str]); 7] = [
+    ("analyze history", &["check"]),
+    ("analyze traces", &["diagnose"]),
     ("status --check", &["doctor", "health", "check", "diagnose"]),
     ("member", &["node", "cluster"]),
     ("user", &["auth", "acl", "team"]),
@@ -105,11 +109,15 @@ pub(super) fn walk(command: &Command) -> Vec<(String, &Command)> {
     all
 }
 
-/// Adds the commands that an unknown one may mean. Clap only looks for misspellings at the same level.
-pub(super) fn suggest(program: &Command, error: &mut clap::Error) {
+/// Adds the commands that an unknown first word may mean. Clap only looks for misspellings at the same level.
+pub(super) fn suggest(program: &Command, first: Option<&OsString>, error: &mut clap::Error) {
     let unknown =
         error.get(ContextKind::InvalidSubcommand).filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
-    let Some(word) = unknown.map(ToString::to_string) else { return };
+    let Some(word) =
+        unknown.map(ToString::to_string).filter(|word| first.is_some_and(|first| first == word.as_str()))
+    else {
+        return;
+    };
     let named =
         walk(program).into_iter().filter(|(_, command)| command.get_name() == word).map(|(path, _)| path);
     let guessed = GUESSES

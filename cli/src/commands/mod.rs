@@ -100,7 +100,7 @@ impl Cli {
         }
         let matches = guidance::add(Cli::command()).try_get_matches_from(&arguments);
         matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|mut error| {
-            guidance::suggest(&Cli::command(), &mut error);
+            guidance::suggest(&Cli::command(), arguments.get(1), &mut error);
             // These commands use the exit code 2 for something else.
             let codes = [(&["analyze", "history"][..], check::BAD_INPUT), (&["sim"], sim::BAD_INPUT)];
             let command = std::env::args_os().nth(1).unwrap_or_default();

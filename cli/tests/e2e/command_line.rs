@@ -22,8 +22,8 @@ fn commands_say_how_much_they_would_lose_and_change_nothing() {
     wait_until("the keys are counted", || plan().contains("500 keys"));
     assert!(plan().contains("saw no such command"));
     for (line, effect) in [
-        ("kv delete --prefix a/", "has 2 keys"),
-        ("kv del a/ --prefix", "has 2 keys"),
+        ("kv delete --prefix a/", "up to 2 keys"),
+        ("kv del a/ --prefix", "up to 2 keys"),
         ("kv lease revoke a", "deletes 1 key"),
         ("kv compact 3", "2 revisions"),
         ("keyspace alter redis --maxmemory 600 --eviction allkeys-lru", "evicts about"),
@@ -37,6 +37,12 @@ fn commands_say_how_much_they_would_lose_and_change_nothing() {
         check(&cluster, "root", line, false, "use --yes");
     }
     check(&cluster, "root", "kv get --prefix a/ --count-only", true, "2");
+    root(&cluster, "keyspace create cache --data redis --maxmemory 1mb --eviction volatile-lru");
+    check(&cluster, "root", "keyspace alter cache --eviction allkeys-lru", false, "weaker");
+    (0..10).for_each(|_| drop(root(&cluster, &format!("kv put old {}", "x".repeat(20_000)))));
+    wait_until("the history counts", || {
+        root(&cluster, "keyspace alter default --quota-bytes 100kb --dry-run").contains("refuses writes")
+    });
     check(&cluster, "root", "kv delete a/1", true, "1 deleted");
 
     redis.check("EVAL return~redis.call('dbsize') 0", "Integer(500)");
@@ -54,6 +60,9 @@ fn redis_data_is_read_and_errors_name_their_cause() {
     redis.check("RPUSH a*2 x y", "Integer(2)");
     assert_eq!(root(&cluster, "kv get ab --keyspace redis"), "two\n");
     assert_eq!(root(&cluster, "kv get --prefix a* --keyspace redis"), "a*1\tone\na*2\t[\"x\",\"y\"]\n");
+    redis.check("LB.CREATE top", "OK");
+    redis.check("LB.ADD top 4 ann", "4");
+    check(&cluster, "root", "kv get top --keyspace redis", true, "ann");
     check(&cluster, "root", "kv get ab --keyspace redis --select 1", false, "does not exist");
     wait_until("a slow script is shown", || {
         redis.check("EVAL for~i=1,2e7~do~end~return~1 1 slow-key", "Integer(1)");

@@ -50,7 +50,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
     duration: Duration,
     /// Number of clients that raise scores
-    #[arg(long, value_name = "N", default_value = "8", value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(long = "connections", value_name = "N", default_value = "8", value_parser = clap::value_parser!(u16).range(1..=100))]
     clients: u16,
     /// Do not kill a node
     #[arg(long)]

@@ -2,10 +2,13 @@
 
 use crate::api::{Api, ApiRequest};
 use crate::survey::keyspaces;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::Method;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_node::declaration::Data;
+use quorate_redis_data::RULES_FIELD;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -25,7 +28,7 @@ pub struct RedisKeys {
 #[derive(Serialize, Debug)]
 pub struct Entry {
     pub key: Value,
-    /// The reply to `TYPE`.
+    /// The reply to `TYPE`, or `leaderboard`.
     #[serde(rename = "type")]
     pub kind: String,
     /// Null unless it was requested.
@@ -88,6 +91,17 @@ impl RedisKeys {
                     value: Value::Null,
                     ttl_ms: replies[1].as_u64(),
                 });
+            }
+        }
+        // The type of a leaderboard is that of its rules.
+        let rules = json!({ "base64": STANDARD.encode(RULES_FIELD) });
+        let mut hashes: Vec<_> = entries.iter_mut().filter(|entry| entry.kind == "hash").collect();
+        for hashes in hashes.chunks_mut(KEYS_PER_REQUEST) {
+            let commands: Vec<_> = hashes.iter().map(|entry| json!(["HEXISTS", entry.key, rules])).collect();
+            for (entry, _) in
+                hashes.iter_mut().zip(self.send(&commands).await?).filter(|(_, found)| *found == 1)
+            {
+                "leaderboard".clone_into(&mut entry.kind);
             }
         }
         for entries in entries.chunks_mut(KEYS_PER_REQUEST).filter(|_| with_values) {

@@ -172,9 +172,9 @@ fn print_clients(survey: &Survey) {
     }
     println!();
     if slow.len() == 1 {
-        println!("no slow requests")
+        println!("no slow requests");
     } else {
-        print_columns(&slow)
+        print_columns(&slow);
     }
     println!();
     if busy.len() == 1 { println!("no busy clients") } else { print_columns(&busy) }

@@ -139,11 +139,20 @@ impl Survey {
         self.statuses().next().is_some()
     }
 
-    /// Fails if nothing is known because a node has refused the login.
+    /// Fails if nothing is known because a node has refused the login, or its certificate is not trusted.
     pub(crate) fn check_login(&self) -> Result<(), Failure> {
-        let mut errors = self.endpoints.iter().filter_map(|endpoint| endpoint.error.as_deref());
-        let refusal = errors.find(|error| is_refused_login(error)).filter(|_| !self.is_known());
-        refusal.map_or(Ok(()), |refusal| Err(Failure::new(refusal)))
+        for Endpoint { endpoint, error, .. } in self.endpoints.iter().filter(|_| !self.is_known()) {
+            match error.as_deref() {
+                Some(error) if is_refused_login(error) => return Err(Failure::new(error)),
+                Some(error) if error.contains("invalid peer certificate") => {
+                    return Err(Failure::Unreachable(format!(
+                        "{endpoint}: {error}; check --cacert, and the names in the certificate"
+                    )));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Where a member has responded, or else where it has not.

@@ -3,7 +3,7 @@
 use quorate_client::Client;
 use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
-use quorate_command::output::print_json;
+use quorate_command::output::{counted, print_json};
 
 /// Discard the history before a revision; this cannot be undone
 #[derive(clap::Args, Debug)]
@@ -19,8 +19,8 @@ pub(super) struct Args {
 impl Args {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
         self.confirmation.ask(&format!(
-            "This discards the old values of up to {} revisions. Watches that need them end.",
-            self.revision - 1
+            "This discards the old values of up to {}. Watches that need them end.",
+            counted(self.revision as usize - 1, "revision", "revisions")
         ))?;
         client.compact(self.revision, true).await?;
         if json {

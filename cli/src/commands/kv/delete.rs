@@ -23,7 +23,7 @@ pub(crate) struct Args {
     #[arg(long)]
     prev: bool,
     #[command(flatten)]
-    confirmation: Confirmation,
+    pub(super) confirmation: Confirmation,
 }
 
 impl Args {
@@ -68,6 +68,8 @@ pub(super) async fn confirm_ranges(
         };
         count += client.range(read).await?.count;
     }
-    confirmation
-        .ask(&format!("This deletes a range that has {} now.", counted(count as usize, "key", "keys")))
+    confirmation.ask(&format!(
+        "This deletes up to {}, and those that are added until you answer.",
+        counted(count as usize, "key", "keys")
+    ))
 }

@@ -58,7 +58,7 @@ pub(crate) struct Args {
     descending: bool,
     /// The database in a keyspace with Redis data [default: its lowest one]
     #[arg(long, value_name = "N")]
-    select: Option<u16>,
+    pub(super) select: Option<u16>,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug)]
@@ -130,6 +130,11 @@ impl Args {
             data.scan(start, limit).await?
         };
         let entries = data.read(&keys, !self.keys_only && !self.count).await?;
+        if entries.is_empty() && self.select.is_none() {
+            eprintln!(
+                "quorate: only the lowest database of the keyspace was read; --select reads another one"
+            );
+        }
         if json {
             let kvs = if self.count { &[] } else { &entries[..] };
             return Ok(print_json(&json!({ "count": entries.len(), "more": more, "kvs": kvs }))?);

@@ -90,6 +90,12 @@ pub(super) fn parse_operation(line: &str) -> Result<Op, String> {
         format!("'{line}': {}", first.strip_prefix("error: ").unwrap_or(first))
     })?;
     match operation {
+        Operation::Get(args) if args.select.is_some() => {
+            Err(format!("'{line}': a transaction has no --select"))
+        }
+        Operation::Delete(args) if args.confirmation.yes => {
+            Err(format!("'{line}': give --yes to `kv txn` itself"))
+        }
         Operation::Put(args) => {
             args.request().map(Op::from).ok_or_else(|| format!("'{line}': put needs a value"))
         }

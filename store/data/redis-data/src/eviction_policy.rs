@@ -42,7 +42,9 @@ impl EvictionPolicy {
         matches!(self, AllkeysLfu | VolatileLfu)
     }
 
-    pub(crate) fn takes_any(self) -> bool {
+    /// Whether it also evicts keys without a time to live.
+    #[must_use]
+    pub fn takes_any(self) -> bool {
         matches!(self, AllkeysLru | AllkeysLfu | AllkeysRandom)
     }
 }

@@ -1,6 +1,7 @@
 //! `quorate keyspace copy`: starts the job that copies a keyspace into a new one.
 
 use super::change::Changes;
+use super::impact::Impact;
 use super::wait::Wait;
 use super::{name, refused};
 use crate::api::Api;
@@ -8,6 +9,7 @@ use crate::job;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_management::CopyRequest;
+use quorate_node::declaration::Keyspace;
 use serde_json::json;
 
 /// Create a keyspace with the data that another one has at one moment
@@ -46,7 +48,15 @@ impl Args {
             leave_keys: self.changes.leave_keys,
             keep_rights: self.keep_rights,
         };
-        let id = api.list().await?.named(from).map_err(refused)?.id;
+        let source = api.list().await?.named(from).map_err(refused)?.clone();
+        let id = source.id;
+        // The job refuses other limits that are too small, and invalid settings.
+        if let Ok(wanted) = request.settings.applied_to(&Keyspace { name: to.clone(), ..source.declaration })
+            && wanted.hard_quota().is_none()
+            && let Some(overflow) = Impact::fetch(api).await.overflow(from, &wanted)
+        {
+            eprintln!("warning: {overflow}");
+        }
         let started =
             job::start(api.send(&format!("/v1/keyspaces/{from}/copy?id={id}"), Some(&json!(request))))
                 .await?;

@@ -45,27 +45,39 @@ impl Impact {
         {
             risks.push(format!("Keyspace {name} has {}, and gets weaker guarantees.", self.content(name)));
         }
-        let len_bytes = self.keyspace(name).map_or(0, |keyspace| keyspace.len_bytes);
-        let is_new = (was.quota_bytes, was.eviction) != (now.quota_bytes, now.eviction);
-        if let Some(limit) = now.quota_bytes.map(|limit| limit.0).filter(|limit| is_new && *limit < len_bytes)
-        {
-            let effect = match now.hard_quota() {
-                Some(_) => "refuses writes that add data".to_owned(),
-                None => {
-                    format!("evicts about {} % of its data", ((len_bytes - limit) * 100).div_ceil(len_bytes))
-                }
-            };
-            risks.push(format!(
-                "With a limit of {} for {}, keyspace {name} {effect}.",
-                bytes(limit),
-                bytes(len_bytes)
-            ));
+        if (was.quota_bytes, was.eviction) != (now.quota_bytes, now.eviction) {
+            risks.extend(self.overflow(name, now));
         }
         if now.may_split() && !was.may_split() {
             risks.push("Only a conversion, which copies all keys, removes the shards again.".to_owned());
             risks.push(self.unshardable(name));
         }
         risks
+    }
+
+    /// What happens if the data of the keyspace `name` is too large for the declaration `now`.
+    pub fn overflow(&self, name: &str, now: &Keyspace) -> Option<String> {
+        let limit = now.quota_bytes?.0;
+        let Some(keyspace) = self.keyspace(name) else {
+            return Some(format!("It is unknown whether keyspace {name} fits into {}.", bytes(limit)));
+        };
+        let histories = self.statuses.iter().filter_map(|status| status.keyspace(name)?.history.as_ref());
+        let len_bytes = keyspace.len_bytes + histories.map(|history| history.len_bytes).max().unwrap_or(0);
+        let excess = len_bytes.checked_sub(limit).filter(|excess| *excess > 0)?;
+        let percent = (excess * 100).div_ceil(len_bytes);
+        let effect = match now.eviction.map(|policy| policy.0).filter(|policy| policy.evicts()) {
+            None => "refuses writes that add data".to_owned(),
+            Some(policy) if policy.takes_any() => format!("evicts about {percent} % of its data"),
+            Some(_) => format!(
+                "evicts keys with a time to live, up to {percent} % of its data, and then refuses writes"
+            ),
+        };
+        Some(format!(
+            "With a limit of {} for {}, keyspace {} {effect}.",
+            bytes(limit),
+            bytes(len_bytes),
+            now.name
+        ))
     }
 
     fn unshardable(&self, name: &str) -> String {

@@ -111,8 +111,12 @@ impl Keyspace {
             "writes" => self.writes.unwrap_or(DEFAULT_WRITE_QUORUM).into(),
             "reads" => self.reads.unwrap_or(1).into(),
             "replicas" => self.replicas.unwrap_or(u8::MAX).into(),
+            "eviction" => match self.eviction.map(|policy| policy.0).filter(|policy| policy.evicts()) {
+                None => 2,
+                Some(policy) => (!policy.takes_any()).into(),
+            },
             // The size up to which all keys stay.
-            "eviction" | "quota_bytes" => {
+            "quota_bytes" => {
                 let evicting = self.eviction().filter(|eviction| eviction.policy.evicts());
                 evicting.map_or(u64::MAX, |eviction| eviction.max_memory_bytes)
             }
