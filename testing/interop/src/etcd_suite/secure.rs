@@ -82,7 +82,8 @@ impl Certificates {
             for (option, name) in files {
                 arguments.extend([format!("{side}{option}"), file(name)]);
             }
-            arguments.push(format!("{side}client-cert-auth"));
+            // Peers always need certificates if there is an authority.
+            arguments.extend((side == "--").then(|| "--client-cert-auth".to_owned()));
         }
         arguments
     }
@@ -142,10 +143,7 @@ mod tests {
         let arguments = Certificates { dir: PathBuf::from("d") }.of_a_node().join(" ");
         let clients = "--cert-file d/server.pem --key-file d/server-key.pem --trusted-ca-file d/ca.pem --client-cert-auth";
         assert!(arguments.starts_with(clients), "{arguments}");
-        assert!(
-            arguments.ends_with("--peer-trusted-ca-file d/ca.pem --peer-client-cert-auth"),
-            "{arguments}"
-        );
+        assert!(arguments.ends_with("--peer-trusted-ca-file d/ca.pem"), "{arguments}");
     }
 
     #[test]
