@@ -229,14 +229,14 @@ fn copy_redis_data(cluster: &Cluster) {
         check(cluster, "root", sharded, true, "converted keyspace carts");
         shop.check("LB.TOP {b} 1", "ann");
         let eventual = "keyspace alter carts --level eventual --unset shards --yes";
-        check(cluster, "root", eventual, false, "{b}");
-        shop.check("LB.DROP {b}", "");
         check(cluster, "root", eventual, true, "converted keyspace carts");
         is_done.store(true, Ordering::Relaxed);
         counting.map(|thread| thread.join().unwrap())
     });
     check(cluster, "root", "keyspace show carts", true, "eventual");
     shop.check("QUORUM READS 3", "OK");
+    shop.check("LB.TOP {b} 1", "ann");
+    shop.check("LB.DROP {b}", "");
     let Reply::Bulk(total) = shop.reply("GET n") else { panic!("there is no counter") };
     let total: i64 = str::from_utf8(&total).unwrap().parse().unwrap();
     assert!((one + two..=one + two + unknown_one + unknown_two).contains(&total), "{total} of {one} + {two}");
