@@ -127,7 +127,7 @@ mod tests {
         let links: Vec<&str> = links.collect();
         assert_eq!(links, ["style.css", "console.css", "overview.js"]);
         assert!(links.iter().all(|link| file(&format!("{PREFIX}{link}")).status() == StatusCode::OK));
-        assert!(file("/console/guide.md").body().starts_with(b"# Health"));
+        assert!(file("/console/guide.md").body().starts_with(b"# Findings"));
         assert_eq!(file("/console/../secret").status(), StatusCode::NOT_FOUND);
     }
 }
