@@ -26,9 +26,7 @@ fn each_bug_is_found() {
 
 #[test]
 fn the_examples_find_an_expiry_that_deletes_too_much() {
-    let expect = include_str!("scenarios.txt");
-    assert_eq!(
-        missed(&[bugs::EXPIRY_DELETES_UNSEEN], 1, |_| assert!(crate::scenarios::run(expect) == expect)),
-        []
-    );
+    const EXPECT: &str = include_str!("scenarios.txt");
+    let run = |_seed| assert!(crate::scenarios::run(EXPECT) == EXPECT);
+    assert_eq!(missed(&[bugs::EXPIRY_DELETES_UNSEEN], 1, run), []);
 }
