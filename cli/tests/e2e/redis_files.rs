@@ -227,19 +227,41 @@ fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
     });
 }
 
+/// Saves what a node sends after `SYNC`.
+fn fetch_dump(node: &quorate_processes::Node, dir: &Path) -> String {
+    let path = format!("{}/{}.rdb", dir.display(), node.name);
+    let url = format!("redis://{}", node.addresses.redis);
+    let output = std::process::Command::new("redis-cli").args(["-u", &url, "--rdb", &path]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    path
+}
+
 #[test]
 fn files_that_lack_a_shard_are_refused() {
-    let cluster = crate::cluster::Cluster::start(&crate::cluster::steady().nodes(1));
     let dir = tempfile::tempdir().unwrap();
-    let [low, high] = [0..=127, 128..=255].map(|buckets: std::ops::RangeInclusive<u8>| {
-        let path = format!("{}/{}.rdb", dir.path().display(), buckets.start());
-        let mut file = quorate_redis_data::rdb::Writer::new(Vec::new(), "test", "1").unwrap();
-        file.buckets(&buckets.collect::<Vec<_>>()).unwrap();
-        std::fs::write(&path, file.finish().unwrap().0).unwrap();
-        path
+    if redis(dir.path(), "unused.rdb").is_none() {
+        return;
+    }
+    let declaration = "[[keyspace]]\nname = 'redis'\ndata = 'redis'\nlevel = 'linearizable'\nshards = 6\n";
+    let source = Cluster::start(&launcher().config(declaration).flags(&["--redis-followers", "redirect"]));
+    source.run("keyspace split redis");
+    let destination = Cluster::start(&launcher().nodes(1));
+    let is_refused = |files: &[String]| {
+        let mut import = crate::process::quorate();
+        let output = import
+            .arg("import")
+            .args(files)
+            .args(["--to", &destination[0].addresses.redis])
+            .output()
+            .unwrap();
+        assert!(output.status.success() != said(&output).contains("of 256 buckets"), "{output:?}");
+        !output.status.success()
+    };
+    let mut files = Vec::new();
+    // At first, one node can lead all shards.
+    wait_until("only all files together are complete", || {
+        files = source.iter().map(|node| fetch_dump(node, dir.path())).collect();
+        files.chunks(1).all(is_refused) && is_refused(&files[1..]) && !is_refused(&files)
     });
-    let refused = run(&["import", &low, "--to", &cluster[0].addresses.redis]);
-    assert!(!refused.status.success() && said(&refused).contains("128 of 256"), "{refused:?}");
-    assert!(cluster.run(&format!("import {low} --allow-incomplete")).contains("128 of 256"));
-    assert!(!cluster.run(&format!("import {low} {high}")).contains("of 256"));
+    assert!(destination.run(&format!("import {} --allow-incomplete", files[0])).contains("of 256"));
 }

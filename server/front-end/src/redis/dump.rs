@@ -6,7 +6,7 @@ use quorate_driver::{BackupFailure, BackupStep, Keyspace};
 use quorate_node::wall_clock_ahead_ms;
 use quorate_redis_data::{Dataset, TransactionId, UnixMs};
 use quorate_table::Snapshot;
-use quorate_types::Bytes;
+use quorate_types::{Bytes, ShardSet};
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -47,6 +47,7 @@ pub(crate) async fn dump(
         writer,
         has_leader,
         only_shards,
+        first_shards: ShardSet::even(keyspace.declaration().first_shard_count()),
         rows: ShardRows::default(),
         decided: BTreeSet::new(),
     });
@@ -71,6 +72,8 @@ struct Shards {
     writer: DumpWriter<PipeWriter>,
     has_leader: bool,
     only_shards: Option<Vec<usize>>,
+    /// The shards before any split.
+    first_shards: ShardSet,
     rows: ShardRows,
     /// The transactions that the shards so far have committed. Lower shards may not have finished them.
     decided: BTreeSet<TransactionId>,
@@ -105,7 +108,10 @@ impl Shards {
         let is_wanted = self.only_shards.as_ref().is_none_or(|only| only.contains(&number));
         // If its leader changes between the dumps of two nodes, a shard can be in neither of them.
         if self.only_shards.is_some() {
-            self.writer.note_part(if is_wanted { shard.buckets() } else { 0..0 })?;
+            // The rows know only the boundaries that splits have added.
+            let declared = self.first_shards.buckets(number);
+            let end = declared.end.min(shard.buckets().end);
+            self.writer.note_part(if is_wanted { declared.start..end } else { 0..0 })?;
         }
         if is_wanted { self.writer.add(&shard, wall_clock_ahead_ms(rows)?) } else { Ok(()) }
     }
