@@ -24,10 +24,10 @@ pub const LIMITS_OF_SHARDS: [&str; 3] = [
 ];
 const LIMITS_WITHOUT_LEADER: [&str; 5] = [
     "all commands that change lists or streams, and all blocking commands",
-    "functions, scripts that write, and WATCH",
-    "without local_conditions: conditions, and so locks, such as SET NX, GETDEL and EXPIRE NX",
+    "functions, and scripts that write",
+    "without local_conditions: conditions, and so locks, such as SET NX, GETDEL, WATCH and CL.THROTTLE",
     "without local_conditions: writes that depend on what is there, such as APPEND, RENAME, SPOP and ZUNIONSTORE",
-    "times to live of fields, and CL.THROTTLE",
+    "times to live of fields",
 ];
 const LIMIT_OF_SHARDS_WITHOUT_LEADER: &str =
     "a transaction, or a command that combines keys, needs the same {tag} in all";

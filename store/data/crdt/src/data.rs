@@ -15,7 +15,7 @@ use crate::write::{Write, Writer, increment, rewritten};
 use quorate_redis_data::pubsub::{Message, SubscriberInterest};
 use quorate_redis_data::{
     Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Eviction, Expiry, Group, Lookups,
-    MemoryMeter, Outcome, RequestLimit, ResourceLimit, UnixMs, errors,
+    MemoryMeter, Outcome, RequestLimit, ResourceLimit, UnixMs, Watched, errors,
 };
 use quorate_redis_data::{HashSeed, transfer};
 use quorate_resp::Reply;
@@ -108,6 +108,8 @@ pub struct MergedData {
     expiring: VecDeque<(Stamp, Key)>,
     /// The size up to which clients of this replica can add data.
     quota_bytes: Option<u64>,
+    /// Tells the versions of this dataset from those of other replicas and runs. The first `WATCH` draws it.
+    watch_epoch: Option<u64>,
 }
 
 impl MergedData {
@@ -148,6 +150,7 @@ impl MergedData {
             expiring: VecDeque::new(),
             evicted: 0,
             quota_bytes: None,
+            watch_epoch: None,
         }
     }
 
@@ -217,6 +220,24 @@ impl MergedData {
     /// As [`Dataset::keep_export_to`].
     pub fn keep_export_to(&mut self, to: Option<quorate_types::GroupId>) {
         self.registers.dataset_mut().keep_export_to(to);
+    }
+
+    /// The versions of these keys on this replica, for `WATCH`. `seed` is random.
+    pub fn watch(&mut self, unix_ms: i64, seed: u64, keys: Vec<(u16, Bytes)>) -> Vec<Watched> {
+        let epoch = *self.watch_epoch.get_or_insert(seed);
+        let watched = |(database, key): (u16, Bytes)| {
+            let version = self.dataset().version(database, &key, UnixMs(unix_ms));
+            Watched { epoch, database, key, version }
+        };
+        keys.into_iter().map(watched).collect()
+    }
+
+    /// Whether this replica has returned the version, and no command or merge has changed its key since.
+    #[must_use]
+    pub fn is_unchanged(&self, unix_ms: i64, watched: &Watched) -> bool {
+        self.terms.has_local_conditions
+            && self.watch_epoch == Some(watched.epoch)
+            && self.dataset().version(watched.database, &watched.key, UnixMs(unix_ms)) == watched.version
     }
 
     /// The dataset that clients read.
@@ -529,6 +550,7 @@ impl MergedData {
             scripts: Scripts::default(),
             expiring: VecDeque::new(),
             published: Vec::new(),
+            watch_epoch: None,
             ..*self
         }
     }

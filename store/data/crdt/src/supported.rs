@@ -13,8 +13,9 @@ const FIRST: &str = "two nodes could both find that they are first";
 const CHANGING: &str = "another node may be changing what it depends on";
 const EDIT: &str = "of two concurrent edits one would be lost";
 const TAKE: &str = "two nodes could give the same element to two clients";
+const ADMIT: &str = "each node could admit the whole limit";
 /// With `local_conditions`, these are no reasons.
-const CONDITIONS: [&str; 4] = [FIRST, CHANGING, EDIT, TAKE];
+const CONDITIONS: [&str; 5] = [FIRST, CHANGING, EDIT, TAKE, ADMIT];
 const WAIT: &str = "only a leader can serve waiting clients in turn: use a linearizable keyspace";
 const RESTORE: &str = "the value may have a type that cannot be merged: use `quorate import`";
 const LONG_BITMAP: &str = "only the first 8388608 bits can be merged: use several keys";
@@ -23,7 +24,6 @@ const LIST: &str = "concurrent changes to a list cannot be merged: use a sorted 
 const STREAM: &str = "two nodes could add entries with the same id: use a linearizable keyspace";
 pub(crate) const SCRIPT: &str =
     "another node may be changing what the script reads: use a linearizable keyspace";
-const ADMIT: &str = "two nodes could admit too many requests: use a linearizable keyspace";
 const FIELD_EXPIRY: &str =
     "times to live of fields cannot be merged: use a key for each field, or a linearizable keyspace";
 const LEADERBOARD: &str =
@@ -187,6 +187,18 @@ impl Terms {
         Terms { level, has_local_conditions: false, is_sharded: false }
     }
 
+    /// The error for a command that a replica would decide with its own data, unless the keyspace allows that.
+    fn condition_refusal(self, name: &str, why: &str) -> Option<Reply> {
+        let advice = "use a linearizable keyspace, or accept that risk with local_conditions = true, which makes locks unsafe";
+        (!self.has_local_conditions).then(|| self.error(name, &format!("{why}: {advice}")))
+    }
+
+    /// The error for `WATCH`, unless the keyspace allows it.
+    #[must_use]
+    pub fn watch_refusal(self) -> Option<Reply> {
+        self.condition_refusal("watch", "another node may change the key at the same time")
+    }
+
     /// The error for a command with this name.
     #[must_use]
     pub fn error(self, name: &str, why: &str) -> Reply {
@@ -206,8 +218,7 @@ pub fn refusal(command: &Command, terms: Terms) -> Option<Reply> {
     if !CONDITIONS.contains(&why) {
         return Some(terms.error(command.spec().name, why));
     }
-    let advice = "use a linearizable keyspace, or accept that risk with local_conditions = true, which makes locks unsafe";
-    (!terms.has_local_conditions).then(|| terms.error(command.spec().name, &format!("{why}: {advice}")))
+    terms.condition_refusal(command.spec().name, why)
 }
 
 /// Why a command does not merge with those of other replicas.

@@ -402,8 +402,11 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
     } else if plan.keyspace.is_sharded() {
         let _ = writeln!(out, "The data has {shards} shards on all nodes, each with its own leader.");
     }
-    if plan.keyspace.is_sharded() && level.has_leader() {
-        let _ = writeln!(out, "All keys of a blocking command such as BLPOP must be in one hash slot.");
+    if plan.keyspace.local_conditions && !level.has_leader() {
+        let _ = writeln!(
+            out,
+            "With local_conditions, WATCH and conditional writes are not refused: each node decides by itself."
+        );
     }
     out.push('\n');
     write_rows(out, &plan.rows);

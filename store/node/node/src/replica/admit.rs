@@ -19,11 +19,6 @@ pub fn refusal(commands: &[Command], is_transaction: bool, terms: Terms) -> Opti
     commands.iter().filter(|_| is_transaction).find_map(|command| quorate_crdt::refusal(command, terms))
 }
 
-/// The response to `WATCH`.
-pub fn no_watch(terms: Terms) -> Reply {
-    terms.error("watch", "another node may change the key at the same time: use a linearizable keyspace")
-}
-
 /// Whether the response to a request contains data.
 pub fn has_read(request: &ShardRequest) -> bool {
     match request {
@@ -31,7 +26,7 @@ pub fn has_read(request: &ShardRequest) -> bool {
             commands.iter().any(|command| command.spec().is_read() || command.runs_script())
         }
         ShardRequest::Session { request, .. } => has_read(request),
-        ShardRequest::ReadRows { .. } => true,
+        ShardRequest::Watch(_) | ShardRequest::ReadRows { .. } => true,
         ShardRequest::Transfer(request) => request.is_read(),
         _ => false,
     }

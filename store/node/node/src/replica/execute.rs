@@ -7,12 +7,13 @@ use super::{Replica, admit, fail};
 use crate::input::Effect;
 use quorate_crdt::{Evaluated, Update};
 use quorate_leaderless::{self as leaderless, Fetch, NewUpdate, RequestId, Rows};
-use quorate_redis_data::as_commands;
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_redis_data::transfer::{TransferRequest, TransferResponse, Values};
 use quorate_redis_data::{Command, MemoryMeter, SESSION_LOST, ShardRequest, ShardResponse};
+use quorate_redis_data::{Watched, as_commands};
 use quorate_resp::Reply;
 use quorate_table::TableError;
+use quorate_types::Bytes;
 use quorate_types::{Dot, LogIndex, RequestFailure, Time, VersionVector, bug};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -165,6 +166,10 @@ impl Replica {
             }
             request if is_lost => Ok((request.refusal(SESSION_LOST), None)),
             ShardRequest::Commands(commands) => self.evaluate(now, &commands, false, batch),
+            ShardRequest::Watch(keys) => Ok((self.watch(now, keys), None)),
+            ShardRequest::Transaction { watched, .. } if self.has_changed(now, &watched) => {
+                Ok((ShardResponse::Replies(vec![Reply::NullArray]), None))
+            }
             ShardRequest::Transaction { commands, .. } => self.evaluate(now, &commands, true, batch),
             ShardRequest::ReadRows { backup, chunk } => {
                 // The rows must match the version of the core.
@@ -177,7 +182,9 @@ impl Replica {
                 let executed = self.execute_transfer(now, &request, batch);
                 executed.map(|(response, written)| (ShardResponse::Transfer(response), written))
             }
-            other => Ok((other.refusal(admit::no_watch(self.data.terms())), None)),
+            other => {
+                Ok((other.refusal(Reply::error("ERR this request needs a keyspace with a leader")), None))
+            }
         };
         let (body, written) = match executed {
             Ok(executed) => executed,
@@ -191,6 +198,17 @@ impl Replica {
         let dependencies = Dependencies { position: LogIndex(0), written };
         let response = PendingResponse { origin, body: Some(body), dependencies, write_quorum, deadline };
         batch.executed.push((response, seen.is_some()));
+    }
+
+    fn watch(&mut self, now: Time, keys: Vec<(u16, Bytes)>) -> ShardResponse {
+        if let Some(refusal) = self.data.terms().watch_refusal() {
+            return ShardRequest::Watch(keys).refusal(refusal);
+        }
+        ShardResponse::Watching(self.data.watch(self.wall_clock.unix_ms(now), self.seeds.next_u64(), keys))
+    }
+
+    fn has_changed(&self, now: Time, watched: &[Watched]) -> bool {
+        watched.iter().any(|watched| !self.data.is_unchanged(self.wall_clock.unix_ms(now), watched))
     }
 
     /// Executes the request of a job. Returns the number of its update, if it has written anything.
