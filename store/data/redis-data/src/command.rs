@@ -4,7 +4,7 @@
 
 use crate::argument::{is, printed};
 use crate::call::{Rehearsal, RemoteCall};
-use crate::commands::sort::reads_computed_keys;
+use crate::commands::sort::{reads_computed_keys, reads_other_slots};
 use crate::failure::Failure;
 use crate::rights::Rights;
 use crate::slot::has_tag;
@@ -198,6 +198,12 @@ impl Command {
     #[inline]
     pub fn reads_computed_keys(&self) -> bool {
         matches!(self.spec.name, "sort" | "sort_ro") && reads_computed_keys(&self.arguments)
+    }
+
+    /// Whether some of those keys can be in another slot than the key that it names.
+    #[must_use]
+    pub fn computes_keys_of_other_slots(&self) -> bool {
+        self.reads_computed_keys() && reads_other_slots(&self.arguments)
     }
 
     /// Whether it is no script, but can use keys in other slots than those that it names. A renamed leaderboard can

@@ -116,8 +116,7 @@ pub(crate) fn cross_slot() -> Reply {
 
 /// The error of a command that would read keys of other shards.
 pub(crate) fn computed_keys_refusal(shards: ShardMap, command: &Command) -> Option<Reply> {
-    let text = "ERR BY and GET read keys of other shards of this keyspace: sort in the client (docs/reference/limits.md)";
-    (!shards.have_leaders && command.reads_computed_keys()).then(|| Reply::error(text))
+    (!shards.have_leaders && command.computes_keys_of_other_slots()).then(cross_slot)
 }
 
 /// The error if one shard cannot execute a command by itself.

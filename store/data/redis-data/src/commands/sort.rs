@@ -6,6 +6,7 @@ use crate::effect::Change;
 use crate::failure::Failure;
 use crate::number::parse_sort_score;
 use crate::request_budget::{LOOKUP_STEPS, STEP_LEN_BYTES};
+use crate::slot::{has_tag, slot};
 use crate::spec::CommandResult;
 use crate::value::{End, Value};
 use bytes::Bytes;
@@ -125,6 +126,15 @@ pub(crate) fn reads_computed_keys(arguments: &[Bytes]) -> bool {
     let is_key = |get: &Get<'_>| matches!(get, Get::Key(_));
     Options::parse(&arguments[2..], true)
         .is_ok_and(|options| options.by.is_some() || options.get.iter().any(is_key))
+}
+
+/// Whether such keys can be in another slot than the sorted one. A whole tag before the star decides the slot.
+pub(crate) fn reads_other_slots(arguments: &[Bytes]) -> bool {
+    let Ok(options) = Options::parse(&arguments[2..], true) else { return false };
+    let of_get =
+        options.get.iter().filter_map(|get| if let Get::Key(pattern) = get { Some(pattern) } else { None });
+    let mut patterns = options.by.iter().chain(of_get);
+    patterns.any(|pattern| !has_tag(pattern.before) || slot(pattern.before) != slot(&arguments[1]))
 }
 
 /// The elements in their order, and whether that order means anything.
