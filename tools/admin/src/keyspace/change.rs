@@ -111,6 +111,19 @@ impl Changes {
 }
 
 impl Alter {
+    /// The command that only changes the number of shards.
+    pub(super) fn of_shards(name: &str, count: u16, wait: Duration) -> Alter {
+        let settings = SettingFlags(Settings([("shards".to_owned(), json!(count))].into_iter().collect()));
+        Alter {
+            name: name.to_owned(),
+            changes: Changes { settings, unset: Vec::new(), leave_keys: false },
+            dry_run: false,
+            // No guarantee changes.
+            confirmation: Confirmation { yes: true },
+            wait: Wait::at_most(wait),
+        }
+    }
+
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let settings = self.changes.settings()?;
         if settings.0.is_empty() {

@@ -1,5 +1,6 @@
 //! `quorate keyspace split`.
 
+use super::change::Alter;
 use super::{name, refused};
 use crate::api::Api;
 use quorate_command::args::duration;
@@ -19,7 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
   quorate keyspace split players --shard 128
   quorate keyspace split players --shards 8
 
-The keyspace must be linearizable, and declare Redis data and `shards` or `replicas`. With `replicas`, its shards also split by themselves when they are large or busy. Shards never merge, and each one costs CPU time. With --shards, you can interrupt and repeat the command.")]
+The keyspace must declare Redis data, and `shards` or `replicas`. A linearizable one with `replicas` also splits by
+itself when it is large or busy. An eventual one is copied into more shards, as by `quorate keyspace alter --shards`.
+Each shard costs CPU time. With --shards, you can interrupt and repeat the command.")]
 pub struct Args {
     /// Name of the keyspace
     #[arg(value_parser = name)]
@@ -38,7 +41,12 @@ pub struct Args {
 impl Args {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let name = &self.name;
-        let id = api.list().await?.named(&self.name).map_err(refused)?.id;
+        let list = api.list().await?;
+        let was = list.named(name).map_err(refused)?;
+        if was.declaration.is_sharded() && !was.declaration.level.has_leader() {
+            return self.convert(api, was, json).await;
+        }
+        let id = was.id;
         let mut now = self.completed(api, id).await?;
         let mut has_split = false;
         while self.to.map_or(!has_split, |count| now.shards.len() < count.into()) {
@@ -59,6 +67,19 @@ impl Args {
         // Members without the newest catalog are not worth a report: they learn of a shard from its parent.
         println!("keyspace {name} has {} shards", now.shards.len());
         Ok(())
+    }
+
+    /// Without a leader, no log can mark the moment of a split. So a job copies the keys into more shards.
+    async fn convert(&self, api: &Api, was: &KeyspaceInfo, json: bool) -> Result<(), Failure> {
+        if self.shard.is_some() {
+            return Err(Failure::Usage(
+                "all shards of an eventual keyspace have the same size: use --shards instead of --shard"
+                    .to_owned(),
+            ));
+        }
+        let count = was.declaration.shard_count();
+        let wanted = self.to.unwrap_or(count + 1).max(count);
+        Alter::of_shards(&was.name, wanted, self.wait).run(api, json).await
     }
 
     /// Waits until no shard of the keyspace splits.

@@ -15,6 +15,10 @@ pub(super) struct Wait {
 }
 
 impl Wait {
+    pub(super) fn at_most(limit: Duration) -> Wait {
+        Wait { wait: Some(limit) }
+    }
+
     pub(super) fn limit(&self) -> Option<Duration> {
         self.wait
     }
