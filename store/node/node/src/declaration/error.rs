@@ -119,8 +119,6 @@ pub enum DeclarationError {
         "keyspace {name:?}: `other_databases` is only for a keyspace with `data = \"redis\"` and without `select`"
     )]
     OtherDatabases { name: String },
-    #[error("keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be read-only")]
-    DefaultIsWritable,
     #[error(
         "a cluster has at most {MAX_KEYSPACES} keyspaces, including dropped ones that still have their data"
     )]

@@ -487,9 +487,6 @@ impl Keyspace {
         if self.max_staleness_ms == Some(0) {
             return Err(DeclarationError::NoStaleness { name });
         }
-        if name == DEFAULT_KEYSPACE && self.read_only {
-            return Err(DeclarationError::DefaultIsWritable);
-        }
         self.check_databases()
     }
 
