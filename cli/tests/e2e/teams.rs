@@ -149,7 +149,7 @@ fn scripts(cluster: &Cluster) {
     app.check("FLUSHALL", "NOPERM");
     app.check("EVAL return~redis.acl_check_cmd('get','other') 0", "Null");
     app.check("EVAL return~redis.acl_check_cmd('get','app/0') 0", "Integer(1)");
-    admin.check("EVAL return~redis.call('flushall') 0", "cannot flush");
+    app.check("EVAL return~redis.call('flushall') 0", "NOPERM");
     check(cluster, "root", "audit --kind refusal", true, "FCALL");
     assert!(matches!(app.reply("KEYS *"), Reply::Array(keys) if keys.len() == 8));
 }

@@ -99,6 +99,8 @@ impl Access {
             (keyspace, Some(user)) => {
                 let scope = keyspace.map(|keyspace| databases.scope(keyspace));
                 let mut rights = scope.map(|scope| Rights::new(auth.spans(user, scope))).unwrap_or_default();
+                rights.user = self.principal.name().unwrap_or_default().to_owned().into();
+                rights.address = self.principal.address.to_string().into();
                 if !user.acl.is_empty() {
                     Acl::of(&user.acl).apply_to(&mut rights, scope.is_some_and(|scope| user.has_home(scope)));
                 }

@@ -96,8 +96,7 @@ impl Rights {
         self.read.contains_prefix(&scores) && self.write.contains_prefix(&scores)
     }
 
-    /// If the command runs a script, that may only do what these rights permit. It may not flush, because only the
-    /// front end can record that in the audit log.
+    /// If the command runs a script, that may only do what these rights permit.
     pub fn restrict(&self, command: &mut Command) {
         if command.runs_script() {
             let rights = Rights {
@@ -105,6 +104,8 @@ impl Rights {
                 write: self.write.carried_by(command),
                 channels: self.channels.clone(),
                 denied: self.denied.clone(),
+                user: self.user.clone(),
+                address: self.address.clone(),
             };
             command.rights = Some(rights.into());
         } else if command.may_need_rights() && command.keys().last().is_some_and(|key| !self.has_scores(key))

@@ -15,6 +15,9 @@ pub struct Rights {
     pub(crate) channels: Option<Spans>,
     /// The commands that the user may not run, each between two spaces. A subcommand is written as `script|flush`.
     pub(crate) denied: Bytes,
+    /// The name of the user and the address of its client, for the audit log.
+    pub user: Bytes,
+    pub address: Bytes,
 }
 
 /// Sorted. They neither overlap nor touch.
@@ -22,7 +25,7 @@ pub struct Rights {
 pub(crate) struct Spans(pub(crate) Vec<Span>);
 
 layout! {
-    struct Rights { read, write, channels, denied }
+    struct Rights { read, write, channels, denied, user, address }
     struct Spans(spans)
 }
 

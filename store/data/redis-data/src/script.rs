@@ -207,6 +207,7 @@ pub(crate) fn run(
             rules,
             missing: Vec::new(),
             steps: 0,
+            has_flushed: false,
         };
         let (result, host) = work(&mut interpreter, Box::new(commands));
         let host: Box<dyn Any> = host;
@@ -252,6 +253,7 @@ struct Commands {
     missing: Vec<(u16, Bytes)>,
     /// The work of the last command.
     steps: u64,
+    has_flushed: bool,
 }
 
 impl Host for Commands {
@@ -360,6 +362,7 @@ impl Commands {
             return Reply::error("ERR a transaction has locked this key");
         }
         self.show(&command.arguments);
+        self.report_flush(spec.name);
         let seed = self.seeds.next_u64();
         let (BlockingResult::Done(mut reply) | BlockingResult::Empty { otherwise: mut reply, .. }) =
             self.dataset.run(self.now, seed, &command, &mut self.effects);
@@ -371,11 +374,18 @@ impl Commands {
 
     /// The error if the user may not run this command in a script.
     fn denial(&self, command: &Command) -> Option<&'static str> {
-        if self.rules.rights.as_ref()?.permit(command).is_err() {
-            return Some("NOPERM the user has no permissions for a key or a command in this script");
+        let is_denied = self.rules.rights.as_ref()?.permit(command).is_err();
+        is_denied.then_some("NOPERM the user has no permissions for a key or a command in this script")
+    }
+
+    /// Reports the first flush of a user's script. The front end, which records other flushes, cannot see it.
+    fn report_flush(&mut self, name: &str) {
+        if let Some((rights, interest)) = self.rules.rights.as_ref().zip(self.dataset.interest())
+            && matches!(name, "flushall" | "flushdb")
+            && !std::mem::replace(&mut self.has_flushed, true)
+        {
+            interest.on_script_flush(name, rights);
         }
-        let text = "NOPERM a script cannot flush while access control is on: send the command directly";
-        matches!(command.spec.name, "flushall" | "flushdb").then_some(text)
     }
 
     /// The error if a key of this command, or of an earlier one, is in another shard.

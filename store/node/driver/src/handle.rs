@@ -49,7 +49,7 @@ pub(crate) struct HandleInner {
     /// Locked while this node proposes a change of the catalog.
     pub changing: tokio::sync::Mutex<()>,
     pub early_messages: EarlyMessages,
-    pub audit: AuditLog,
+    pub audit: Arc<AuditLog>,
     /// New shards, until their executors take them.
     pub opening: Mutex<BTreeMap<GroupId, Arc<ShardHandle>>>,
 }
@@ -66,11 +66,11 @@ impl HandleInner {
     ) -> HandleInner {
         let audit_dir = config.audit_dir.clone().or_else(|| Some(config.data_dir.as_ref()?.join("audit")));
         HandleInner {
-            audit: AuditLog::new(
+            audit: Arc::new(AuditLog::new(
                 config.name.clone(),
                 audit_dir,
                 config.audit_len_bytes.unwrap_or(AUDIT_LEN_BYTES),
-            ),
+            )),
             config,
             cluster,
             me,

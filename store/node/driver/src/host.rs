@@ -167,6 +167,8 @@ impl Host {
     fn pubsub(&self, setup: &Setup) -> Arc<KeyspacePubSub> {
         Arc::new(KeyspacePubSub {
             keyspace: setup.declaration.load().lineage(),
+            name: setup.declaration.load().name.clone(),
+            audit: self.node.audit.clone(),
             node: self.node.shared.pubsub.clone(),
         })
     }

@@ -4,10 +4,12 @@
 //! are delivered on a thread of its own, because a message for thousands of clients takes a while, and heartbeats must
 //! not wait for that. All keyspaces share the lock of the broker, so nothing holds it for long.
 
+use crate::audit::{AuditEvent, AuditKind, AuditLog, audit_name};
 use crate::clock::Clock;
 use crate::deliveries::Deliveries;
 use crate::inbox::{Event, Inbox};
 use crate::notifications_file::NotificationsFile;
+use quorate_redis_data::Rights;
 use quorate_redis_data::pubsub::{
     Broker, Fanout, FeedMessage, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber,
     SubscriberInterest, Topic, TrackedKeys,
@@ -346,7 +348,9 @@ impl fmt::Debug for PubSub {
 #[derive(Debug)]
 pub(crate) struct KeyspacePubSub {
     pub keyspace: GroupId,
+    pub name: String,
     pub node: Arc<PubSub>,
+    pub audit: Arc<AuditLog>,
 }
 
 impl SubscriberInterest for KeyspacePubSub {
@@ -364,6 +368,17 @@ impl SubscriberInterest for KeyspacePubSub {
 
     fn script_monitors(&self) -> Option<&ScriptMonitors> {
         Some(&self.node.script_monitors)
+    }
+
+    fn on_script_flush(&self, command: &str, rights: &Rights) {
+        self.audit.record(AuditKind::Keyspace, || AuditEvent {
+            user: Some(audit_name(&rights.user)),
+            from: audit_name(&rights.address),
+            action: command.to_uppercase(),
+            keyspace: Some(self.name.clone()),
+            outcome: "started by a script".to_owned(),
+            ..AuditEvent::default()
+        });
     }
 
     fn tracked_keys(&self) -> Option<&Arc<TrackedKeys>> {

@@ -4,6 +4,7 @@ use crate::pubsub::change_feed::FeedMessage;
 use crate::pubsub::script_monitors::ScriptMonitors;
 use crate::pubsub::topic::Message;
 use crate::pubsub::tracked_keys::TrackedKeys;
+use crate::rights::Rights;
 use quorate_types::GroupId;
 use quorate_types::NodeId;
 use std::fmt;
@@ -80,6 +81,9 @@ pub trait SubscriberInterest: fmt::Debug + Send + Sync {
     fn script_monitors(&self) -> Option<&ScriptMonitors> {
         None
     }
+
+    /// The script of a user with these rights is about to flush with this command. That can still be undone.
+    fn on_script_flush(&self, _command: &str, _rights: &Rights) {}
 
     /// The keys that clients of this node cache; none by default.
     fn tracked_keys(&self) -> Option<&Arc<TrackedKeys>> {
