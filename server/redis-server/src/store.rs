@@ -160,6 +160,23 @@ pub trait Session: Send + 'static {
     /// Whether the client may change server settings, and see and close the connections of other users.
     fn may_administer(&self) -> bool;
 
+    /// Whether `CONFIG SET notify-keyspace-events` of this user changes only the keyspace of this database.
+    fn has_own_notifications(&self, _database: u16) -> bool {
+        false
+    }
+
+    /// Makes that change.
+    ///
+    /// # Errors
+    /// The reply. It says whether the change may have been made.
+    fn set_own_notifications(
+        &mut self,
+        _database: u16,
+        _notifications: Notifications,
+    ) -> impl Future<Output = Result<(), Reply>> + Send {
+        async { Err(Reply::error("ERR all databases have the same notifications")) }
+    }
+
     /// Whether the user may get a dump file of the keyspace that contains this database.
     fn may_dump(&self, _database: u16) -> bool {
         self.may_administer()

@@ -69,6 +69,8 @@ struct Inner {
     dumps: Arc<Semaphore>,
     /// How many commands this node has redirected without knowing the leader.
     redirects: AtomicUsize,
+    /// The keyspaces whose notifications a client has just changed, and when.
+    configured_at: Mutex<BTreeMap<GroupId, std::time::Instant>>,
 }
 
 impl Inner {
@@ -167,6 +169,7 @@ impl RedisStore {
             slow_log: Arc::default(),
             dumps: Arc::new(Semaphore::new(DUMPS_MAX)),
             redirects: AtomicUsize::new(0),
+            configured_at: Mutex::default(),
         };
         RedisStore { inner: Arc::new(inner), homes: Homes::default() }
     }
@@ -494,7 +497,10 @@ impl Store for RedisStore {
             evictions: evictions.collect(),
             channels: topics(Kind::Channel),
             patterns: topics(Kind::Pattern),
-            notifications: self.broker(Broker::notifications),
+            notifications: keyspace
+                .declaration()
+                .notifications()
+                .unwrap_or_else(|| self.broker(Broker::notifications)),
         }
     }
 }

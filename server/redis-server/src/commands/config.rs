@@ -136,46 +136,59 @@ pub(crate) fn get(state: &ConnectionState, info: &Info, arguments: &[Bytes]) -> 
     Reply::Map(settings)
 }
 
-/// Changes all given settings, or none. The caller must apply the setting that concerns all nodes, if it changes.
-///
-/// # Errors
-/// The error reply; nothing has changed.
-pub(crate) fn set(
-    state: &ConnectionState,
-    info: &Info,
-    arguments: &[Bytes],
-) -> Result<Option<Notifications>, Reply> {
-    let mut changes: Vec<(Apply, u64)> = Vec::new();
-    let mut notifications = None;
-    let mut seen = Vec::new();
-    let (pairs, []) = arguments[2..].as_chunks::<2>() else { return Err(syntax_error()) };
-    for [name, value] in pairs {
-        let Some(setting) =
-            SETTINGS.iter().find(|setting| name.eq_ignore_ascii_case(setting.name.as_bytes()))
-        else {
-            let text = [&b"ERR Unknown option or number of arguments for CONFIG SET - '"[..], name, b"'"];
-            return Err(Reply::error(text.concat()));
-        };
-        if seen.contains(&setting.name) {
-            return Err(refused(setting, "duplicate parameter"));
+/// Whether `CONFIG SET` names no other setting than `notify-keyspace-events`.
+pub(crate) fn is_only_notifications(arguments: &[Bytes]) -> bool {
+    matches!(arguments, [_, _, name, _] if name.eq_ignore_ascii_case(b"notify-keyspace-events"))
+}
+
+/// The valid arguments of `CONFIG SET`.
+pub(crate) struct Changes {
+    numbers: Vec<(Apply, u64)>,
+    /// The caller must apply it, because it concerns all nodes.
+    pub notifications: Option<Notifications>,
+}
+
+impl Changes {
+    /// # Errors
+    /// The error reply.
+    pub(crate) fn parse(state: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Result<Changes, Reply> {
+        let mut numbers = Vec::new();
+        let mut notifications = None;
+        let mut seen = Vec::new();
+        let (pairs, []) = arguments[2..].as_chunks::<2>() else { return Err(syntax_error()) };
+        for [name, value] in pairs {
+            let Some(setting) =
+                SETTINGS.iter().find(|setting| name.eq_ignore_ascii_case(setting.name.as_bytes()))
+            else {
+                let text = [&b"ERR Unknown option or number of arguments for CONFIG SET - '"[..], name, b"'"];
+                return Err(Reply::error(text.concat()));
+            };
+            if seen.contains(&setting.name) {
+                return Err(refused(setting, "duplicate parameter"));
+            }
+            seen.push(setting.name);
+            if matches!(setting.change, Change::Notifications) {
+                let parsed = Notifications::parse(value);
+                let parsed = parsed.ok_or_else(|| {
+                    refused(setting, "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
+                })?;
+                notifications = Some(parsed);
+            } else if matches!(setting.change, Change::Layout) {
+                parse_integer(value)
+                    .ok_or_else(|| refused(setting, "argument couldn't be parsed into an integer"))?;
+            } else if !value.eq_ignore_ascii_case((setting.value)(state, info).as_bytes()) {
+                numbers.push(number(&state.port, setting, value)?);
+            }
         }
-        seen.push(setting.name);
-        if matches!(setting.change, Change::Notifications) {
-            let parsed = Notifications::parse(value);
-            let parsed = parsed
-                .ok_or_else(|| refused(setting, "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."))?;
-            notifications = Some(parsed).filter(|parsed| *parsed != info.notifications);
-        } else if matches!(setting.change, Change::Layout) {
-            parse_integer(value)
-                .ok_or_else(|| refused(setting, "argument couldn't be parsed into an integer"))?;
-        } else if !value.eq_ignore_ascii_case((setting.value)(state, info).as_bytes()) {
-            changes.push(number(&state.port, setting, value)?);
+        Ok(Changes { numbers, notifications })
+    }
+
+    /// Changes the settings of this node.
+    pub(crate) fn apply(self, port: &Port) {
+        for (apply, number) in self.numbers {
+            apply(port, number);
         }
     }
-    for (apply, number) in changes {
-        apply(&state.port, number);
-    }
-    Ok(notifications)
 }
 
 /// How to apply a new value, and its number.

@@ -394,6 +394,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.state.is_tenant = self.session.is_tenant();
         let is_refused = match command.run {
             Run::Step(Step::Sync) => !self.session.may_dump(self.state.database),
+            Run::Step(Step::ConfigSet) if config::is_only_notifications(arguments) => {
+                !self.state.is_administrator && !self.session.has_own_notifications(self.state.database)
+            }
             _ => command.is_administration() && !self.state.is_administrator,
         };
         if is_refused {
@@ -455,7 +458,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Step::Quorum => self.quorum(arguments),
             Step::Staleness => self.staleness(arguments),
             Step::Session => self.session(arguments).await,
-            Step::ConfigSet => self.set_config(arguments).await,
+            Step::ConfigSet => self.set_config(arguments).await.unwrap_or_else(|refusal| refusal),
             Step::Sync => return self.send_dump().await,
             Step::Monitor => return self.monitor(),
             Step::Track => self.track(arguments).await.unwrap_or_else(|refusal| refusal),
@@ -463,18 +466,22 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     }
 
     /// `CONFIG SET`.
-    async fn set_config(&mut self, arguments: &[Bytes]) -> Reply {
-        let info = self.store.info(self.state.database).await;
-        match config::set(&self.state, &info, arguments) {
-            Ok(notifications) => {
-                self.measure_memory();
-                if let Some(notifications) = notifications {
-                    self.store.set_notifications(notifications).await;
-                }
-                Reply::OK
+    async fn set_config(&mut self, arguments: &[Bytes]) -> Result<Reply, Reply> {
+        let database = self.state.database;
+        let info = self.store.info(database).await;
+        let changes = config::Changes::parse(&self.state, &info, arguments)?;
+        // Only this step can fail, so it comes first.
+        if let Some(wanted) = changes.notifications {
+            // The user may have lost its rights meanwhile. Then it must not change the whole cluster.
+            if !self.state.is_administrator || self.session.has_own_notifications(database) {
+                self.session.set_own_notifications(database, wanted).await?;
+            } else if wanted != info.notifications {
+                self.store.set_notifications(wanted).await;
             }
-            Err(refusal) => refusal,
         }
+        changes.apply(&self.state.port);
+        self.measure_memory();
+        Ok(Reply::OK)
     }
 
     /// `CLIENT REPLY`.

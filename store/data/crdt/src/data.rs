@@ -12,7 +12,7 @@ use crate::update_builder::{Update, UpdateBuilder};
 use crate::update_size::{UPDATE_LEN_MAX_BYTES, removal_by_name, update_len_bytes};
 use crate::value::{Combine, Value};
 use crate::write::{Write, Writer, increment, rewritten};
-use quorate_redis_data::pubsub::{Message, SubscriberInterest};
+use quorate_redis_data::pubsub::{Message, Notifications, SubscriberInterest};
 use quorate_redis_data::{
     Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Eviction, Expiry, Group, Lookups,
     MemoryMeter, Outcome, RequestLimit, ResourceLimit, UnixMs, Watched, errors,
@@ -583,6 +583,11 @@ impl MergedData {
     /// As [`Dataset::set_interest`].
     pub fn set_interest(&mut self, interest: Arc<dyn SubscriberInterest>) {
         self.registers.dataset_mut().set_interest(Some(interest));
+    }
+
+    /// As [`Dataset::declare_notifications`].
+    pub fn declare_notifications(&mut self, declared: Option<Notifications>) {
+        self.registers.dataset_mut().declare_notifications(declared);
     }
 
     /// As [`Dataset::set_memory_meter`].

@@ -72,6 +72,7 @@ impl Registers {
         registers.dataset.set_interest(self.dataset.interest().cloned());
         registers.dataset.set_memory_meter(self.dataset.memory_meter().cloned());
         registers.dataset.set_eviction(self.dataset.eviction());
+        registers.dataset.declare_notifications(self.dataset.declared_notifications());
         registers.cache_max_bytes = self.cache_max_bytes;
         registers
     }

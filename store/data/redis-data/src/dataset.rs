@@ -12,7 +12,7 @@ use crate::hash_seed::HashSeed;
 use crate::interpreter::Interpreter;
 use crate::lua::{Libraries, Supervisor};
 use crate::published::Published;
-use crate::pubsub::{Message, SubscriberInterest};
+use crate::pubsub::{Message, Notifications, SubscriberInterest};
 use crate::refusal::Refusal;
 use crate::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, RequestLimit};
 use crate::rows::{self, KeyFilter, Stored};
@@ -558,6 +558,17 @@ impl Dataset {
     /// Sets the subscribers of the messages that commands publish. Without them, nothing is published.
     pub fn set_interest(&mut self, interest: Option<Arc<dyn SubscriberInterest>>) {
         self.published.set_interest(interest);
+    }
+
+    /// Sets which changes are published. With `None`, the subscriber interest says that.
+    pub fn declare_notifications(&mut self, declared: Option<Notifications>) {
+        self.published.declared = declared;
+    }
+
+    /// The argument of [`Dataset::declare_notifications`].
+    #[must_use]
+    pub fn declared_notifications(&self) -> Option<Notifications> {
+        self.published.declared
     }
 
     /// The subscriber interest, if one is set.

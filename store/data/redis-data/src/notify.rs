@@ -124,7 +124,7 @@ fn may_empty(change: &Change) -> bool {
 /// Publishes notifications about effects that were just applied.
 pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: &[Effect]) {
     let Some(interest) = dataset.interest() else { return };
-    let wanted = interest.notifications();
+    let wanted = dataset.declared_notifications().unwrap_or_else(|| interest.notifications());
     if !(wanted.has(b'K') || wanted.has(b'E')) {
         return;
     }

@@ -3,7 +3,7 @@
 //! Like replies, they may only leave once the effects of their commands are committed. So they wait here until the
 //! caller takes them, and disappear if the effects are undone. They are not part of the state.
 
-use crate::pubsub::{Kind, Message, SubscriberInterest};
+use crate::pubsub::{Kind, Message, Notifications, SubscriberInterest};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -11,6 +11,8 @@ use std::sync::Arc;
 pub(crate) struct Published {
     /// Nothing is published without it.
     interest: Option<Arc<dyn SubscriberInterest>>,
+    /// What the keyspace declares. It replaces [`SubscriberInterest::notifications`].
+    pub(crate) declared: Option<Notifications>,
     messages: Vec<Message>,
     /// How many messages were taken.
     taken: u64,

@@ -1,6 +1,7 @@
 //! A connection's session: its user, what it has seen, and how its commands get to their keyspaces.
 
 mod counting;
+mod notifications;
 mod users;
 
 use super::Inner;
@@ -21,7 +22,7 @@ use quorate_driver::{
 use quorate_kv::{Need, User};
 use quorate_node::RefusalCause;
 use quorate_node::declaration::{DATABASES_MAX, Data, Level};
-use quorate_redis_data::pubsub::{Message, Topic};
+use quorate_redis_data::pubsub::{Message, Notifications, Topic};
 use quorate_redis_data::{Command, Request, ResourceLimit, Response, Rights, Watched};
 use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session};
 use quorate_resp::Reply;
@@ -555,6 +556,22 @@ impl Session for RedisSession {
 
     fn may_administer(&self) -> bool {
         !self.access.is_enabled() || self.access.is(User::is_root)
+    }
+
+    fn has_own_notifications(&self, database: u16) -> bool {
+        let Some(keyspace) = self.databases.get(database) else { return false };
+        if self.may_administer() {
+            return keyspace.declaration().notifications().is_some();
+        }
+        self.has_rights(keyspace.id(), |rights| rights.has_all(true))
+    }
+
+    async fn set_own_notifications(
+        &mut self,
+        database: u16,
+        notifications: Notifications,
+    ) -> Result<(), Reply> {
+        Box::pin(self.declare_notifications(database, notifications)).await
     }
 
     fn may_dump(&self, database: u16) -> bool {

@@ -107,6 +107,10 @@ pub enum DeclarationError {
     #[error("keyspace {name:?}: `select` is only for keyspaces with `data = \"redis\"`")]
     SelectWithoutRedis { name: String },
     #[error(
+        "keyspace {name:?}: `notify_keyspace_events` needs `data = \"redis\"`: clients of etcd use watches"
+    )]
+    EventsWithoutRedis { name: String },
+    #[error(
         "keyspace {DEFAULT_KEYSPACE:?} contains the keys of etcd clients: declare another keyspace for Redis data"
     )]
     DefaultHoldsKeys,

@@ -39,6 +39,7 @@ mod catalog;
 mod change;
 mod difference;
 mod error;
+mod events;
 mod job_step;
 mod level;
 mod milliseconds;
@@ -51,6 +52,7 @@ pub use catalog::{Hidden, UnreadableCatalog};
 pub use change::{Change, ChangeRefusal, PlannedChange, awaited_members};
 pub use difference::{Difference, Strength};
 pub use error::DeclarationError;
+pub use events::Events;
 pub use job_step::JobStep;
 pub use level::Level;
 pub use quorate_membership::KeyspaceState;
@@ -58,6 +60,7 @@ pub use settings::Settings;
 pub use shards::{DEFAULT_LEADERLESS_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_SHARDS, MAX_SHARDS};
 
 use quorate_membership::{Catalog, Gate};
+use quorate_redis_data::pubsub::Notifications;
 use quorate_types::{GroupId, ShardSet, SharedSort};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -190,6 +193,10 @@ pub struct Keyspace {
     /// Which keys are evicted at `quota_bytes`; the default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub eviction: Option<Policy>,
+    /// Which changes of Redis keys are published, such as Ex; the default is what CONFIG SET has set for the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub notify_keyspace_events: Option<Events>,
     /// Preferred region of the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_region: Option<String>,
@@ -233,6 +240,7 @@ impl Keyspace {
             split_bytes: None,
 
             eviction: None,
+            notify_keyspace_events: None,
             leader_region: None,
             read_only: false,
             local_conditions: false,
@@ -249,6 +257,12 @@ impl Keyspace {
         self.splitting = None;
         self.gate = Gate::default();
         self.lost_databases = 0;
+    }
+
+    /// Which changes are published, unless the setting of the cluster applies.
+    #[must_use]
+    pub fn notifications(&self) -> Option<Notifications> {
+        self.notify_keyspace_events.map(|events| events.0)
     }
 
     /// The maximum staleness of reads; `None` if there is no limit.
@@ -494,6 +508,8 @@ impl Keyspace {
         let name = self.name.clone();
         if self.data == Data::Keys && self.select.is_some() {
             Err(DeclarationError::SelectWithoutRedis { name })
+        } else if self.data == Data::Keys && self.notify_keyspace_events.is_some() {
+            Err(DeclarationError::EventsWithoutRedis { name })
         } else if self.data == Data::Redis && name == DEFAULT_KEYSPACE {
             Err(DeclarationError::DefaultHoldsKeys)
         } else if self.select.is_some_and(|number| number >= DATABASES_MAX) {

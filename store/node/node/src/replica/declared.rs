@@ -42,6 +42,7 @@ impl Replica {
         self.data.set_limit(
             limit.map(|limit| Eviction { max_memory_bytes: limit.max_memory_bytes / shards, ..limit }),
         );
+        self.data.declare_notifications(keyspace.notifications());
         self.data.keep_export_to(keyspace.gate.stage.destination());
     }
 

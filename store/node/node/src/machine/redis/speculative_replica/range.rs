@@ -14,6 +14,7 @@ use crate::machine::redis::entry::EntryKind;
 use crate::machine::redis::rows::{Position, Rows};
 use crate::redis_messages::{RedisRequest, RedisResponse};
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
+use quorate_redis_data::pubsub::Notifications;
 use quorate_redis_data::{Dataset, Eviction, Refusal, ShardRequest, slots_of};
 use quorate_router::UNSHARDED;
 use quorate_types::{BUCKETS, GroupId, LogIndex, ShardSet, Term, Time, bug};
@@ -34,6 +35,7 @@ pub(super) struct Declared {
     range_end: u16,
     /// For all buckets together.
     eviction: Option<Eviction>,
+    notifications: Option<Notifications>,
 }
 
 impl Declared {
@@ -42,6 +44,7 @@ impl Declared {
         Declared {
             range_end: if keyspace.is_sharded() { end } else { UNSHARDED },
             eviction: keyspace.eviction(),
+            notifications: keyspace.notifications(),
         }
     }
 }
@@ -92,6 +95,7 @@ impl SpeculativeReplica {
             .eviction
             .map(|all| Eviction { max_memory_bytes: share(all.max_memory_bytes), ..all });
         self.dataset.set_eviction(eviction);
+        self.dataset.declare_notifications(self.declared.notifications);
         self.cache = super::CacheLimit::new(eviction);
         self.dataset.set_slots((end != UNSHARDED).then(|| slots_of(buckets)));
         self.splitting.range_end.set(self.dataset.buckets().end);
