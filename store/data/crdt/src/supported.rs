@@ -150,6 +150,7 @@ const WRITES: &[(&str, Support)] = &[
     ("xdel", No(STREAM)),
     ("xdelex", No(STREAM)),
     ("xgroup", No(STREAM)),
+    ("xidmprecord", No(STREAM)),
     ("xread", No(STREAM)),
     ("xreadgroup", No(STREAM)),
     ("xsetid", No(STREAM)),

@@ -63,6 +63,14 @@ impl Dataset {
         self.library_database() + 1
     }
 
+    /// The digest and the text of each stored script.
+    pub fn scripts(&self) -> impl Iterator<Item = (&[u8], Bytes)> {
+        self.state()
+            .scripts()
+            .iter()
+            .filter_map(|entry| Some((entry.name, value(entry)?.to_bytes().slice(1..))))
+    }
+
     /// Whether the command is `EVALSHA` or `EVALSHA_RO` of a script that this dataset does not have.
     #[must_use]
     pub fn lacks_script(&self, command: &Command) -> bool {

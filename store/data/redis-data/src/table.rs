@@ -67,7 +67,7 @@ static BY_NAME: LazyLock<IndexMap<&[u8], &Spec, FxBuildHasher>> =
     LazyLock::new(|| COMMANDS.iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
 
 #[rustfmt::skip]
-static COMMANDS: [Spec; 216] = [
+static COMMANDS: [Spec; 217] = [
     row("append", 3, Group::String, COSTLY | DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(string_edit::append)),
     row("bitcount", -2, Group::Bitmap, READONLY, keys(1, 1, 1), Run::Read(bits::bitcount)),
     row("bitfield", -2, Group::Bitmap, DENYOOM | WRITE, keys(1, 1, 1), Run::Write(bits::bitfield)),
@@ -243,6 +243,7 @@ static COMMANDS: [Spec; 216] = [
     row("xdel", -3, Group::Stream, FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xdel)),
     row("xdelex", -5, Group::Stream, COSTLY | FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xdelex)),
     row("xgroup", -2, Group::Stream, 0, keys(2, 2, 1), Run::Write(stream::xgroup)),
+    row("xidmprecord", 5, Group::Stream, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(stream::xidmprecord)),
     row("xinfo", -2, Group::Stream, 0, keys(2, 2, 1), Run::Read(stream::xinfo)),
     row("xlen", 2, Group::Stream, FAST | READONLY, keys(1, 1, 1), Run::Read(stream::xlen)),
     row("xpending", -3, Group::Stream, READONLY, keys(1, 1, 1), Run::Read(stream::xpending)),

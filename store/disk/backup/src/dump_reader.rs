@@ -33,7 +33,7 @@ pub struct DumpReader {
 pub enum InvalidData {
     #[error("key \"{key}\" in database {database} {problem}")]
     Key { database: u64, key: String, problem: String },
-    #[error("a library of functions cannot be loaded: {0}")]
+    #[error("a script or a library of functions cannot be loaded: {0}")]
     Functions(String),
     #[error(transparent)]
     File(#[from] ValueFileError),
@@ -72,7 +72,8 @@ impl DumpReader {
             self.end_key()?;
             self.key = Some((key.clone(), self.admit(key)?));
         }
-        if matches!(&item, Item::Command(arguments) if arguments[0] == "FUNCTION") {
+        if matches!(&item, Item::Command(arguments) if arguments[0] == "FUNCTION" || arguments[0] == "SCRIPT")
+        {
             self.end_key()?;
         }
         if self.key.as_ref().is_some_and(|(_, is_read)| !is_read) {

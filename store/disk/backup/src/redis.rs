@@ -10,6 +10,7 @@ use quorate_redis_data::rdb::Writer;
 use quorate_redis_data::{DATABASES_DEFAULT, Dataset, UnixMs};
 use quorate_table::{MemoryTables, Snapshot, SnapshotWriter, TableError};
 use quorate_types::Bytes;
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::Arc;
 
@@ -19,6 +20,8 @@ pub struct DumpWriter<W> {
     now: UnixMs,
     /// The libraries that it has written. All shards have the same ones.
     libraries: Vec<Bytes>,
+    /// The digests of the scripts that it has written.
+    scripts: BTreeSet<Vec<u8>>,
 }
 
 impl<W: Write> DumpWriter<W> {
@@ -28,6 +31,7 @@ impl<W: Write> DumpWriter<W> {
             writer: Writer::new(out, "quorate-ver", env!("CARGO_PKG_VERSION"))?,
             now,
             libraries: Vec::new(),
+            scripts: BTreeSet::new(),
         })
     }
 
@@ -45,6 +49,11 @@ impl<W: Write> DumpWriter<W> {
     /// Writes a part. The wall clock is `ahead_ms` ahead of the time that its keys expire by.
     pub fn add(&mut self, part: &Dataset, ahead_ms: i64) -> Result<(), ExportError> {
         self.add_functions(part)?;
+        for (digest, text) in part.scripts() {
+            if self.scripts.insert(digest.to_vec()) {
+                self.writer.script(&text)?;
+            }
+        }
         let now = UnixMs(self.now.0 - ahead_ms);
         for database in 0..part.databases() {
             let entries = || part.entries(database, now);

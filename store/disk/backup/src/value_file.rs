@@ -89,8 +89,8 @@ impl ValueFile {
         })
     }
 
-    /// Adds the keys and functions of a part that are wanted, unless they have expired at `cutoff` of its own clock. No
-    /// other part may have one of these keys. Cached scripts are left out.
+    /// Adds the keys and code of a part that are wanted, unless they have expired at `cutoff` of its own clock. No
+    /// other part may have one of these keys.
     pub fn add(
         &mut self,
         mut part: Dataset,
@@ -109,7 +109,7 @@ impl ValueFile {
     }
 
     fn prune(&mut self, part: &mut Dataset, cutoff: UnixMs, is_wanted: &dyn Fn(u16, &[u8]) -> bool) {
-        for database in 0..=part.library_database() {
+        for database in 0..=part.script_database() {
             let mut removed = Vec::new();
             for held in part.entries(database, BEFORE_ALL) {
                 if !is_wanted(database, held.key) {
@@ -155,8 +155,7 @@ impl ValueFile {
         pass: Pass,
     ) -> io::Result<Vec<Range<u64>>> {
         let mut pages = Vec::new();
-        while let Some(mut values) = export.read(part, pass).expect("the part does not change") {
-            values.retain(|database, _| database <= DATABASES_DEFAULT);
+        while let Some(values) = export.read(part, pass).expect("the part does not change") {
             let encoded = values.encoded();
             self.file.write_all(&encoded)?;
             let start = self.len_bytes;

@@ -93,6 +93,10 @@ async fn write_keys(link: &mut RedisLink, dialect: &mut Dialect, part: &Dataset)
     let mut commands = Commands::default();
     let mut selected = None;
     while let Some(item) = reader.next().map_err(failed)? {
+        // Valkey and most versions of Redis lack this command.
+        if !dialect.is_quorate && matches!(&item, Item::Command(arguments) if arguments[0] == "XIDMPRECORD") {
+            continue;
+        }
         if let Item::Key(key) = &item
             && selected.replace(key.database) != Some(key.database)
         {

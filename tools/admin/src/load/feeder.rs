@@ -28,8 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 /// A job before its start.
 pub(crate) struct Plan {
     pub request: LoadRequest,
-    /// The databases of the source that it gets, with their numbers here. The one after those of clients has the
-    /// functions.
+    /// The databases of the source that it gets, with their numbers here. The two after those of clients have the
+    /// functions and the scripts.
     pub databases: BTreeMap<u16, u16>,
 }
 
@@ -51,9 +51,8 @@ impl Plan {
             is_approved: true,
             overwrites_nothing: false,
         };
-        let databases = (0..DATABASES_MAX + u16::from(keyspace.level.has_leader()))
-            .map(|number| (number, number))
-            .collect();
+        let code_databases = if keyspace.level.has_leader() { 2 } else { 0 };
+        let databases = (0..DATABASES_MAX + code_databases).map(|number| (number, number)).collect();
         Ok(Plan { request: LoadRequest { load, keeps_rights: false, cluster: None }, databases })
     }
 }

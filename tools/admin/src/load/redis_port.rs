@@ -261,7 +261,7 @@ impl Cluster {
             }
             let merge = Merge { mode: MergeMode::Import, selection: Selection::default() };
             let mut plan = Plan::new(source.to_owned(), keyspace, Some(merge), len_bytes)?;
-            plan.databases.retain(|database, _| *database == DATABASES_MAX || databases.contains(database));
+            plan.databases.retain(|database, _| *database >= DATABASES_MAX || databases.contains(database));
             // As for its clients, database 0 of a named keyspace stands for its own one.
             plan.databases.entry(0).and_modify(|number| *number = keyspace.select.unwrap_or(0));
             plan.request.cluster = Some(self.id);

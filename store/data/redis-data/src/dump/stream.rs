@@ -66,7 +66,11 @@ pub(super) fn put<W: Write>(writer: &mut Writer<W>, stream: &Stream, ahead_ms: i
     put_id(writer, counters.last_deleted)?;
     writer.length(counters.added)?;
     writer.length(stream.groups().len() as u64)?;
-    stream.groups().try_for_each(|(name, group)| put_group(writer, name, group, ahead_ms))
+    stream.groups().try_for_each(|(name, group)| put_group(writer, name, group, ahead_ms))?;
+    for (producer, receipt) in stream.receipts(i64::MIN) {
+        writer.receipt(producer, &receipt.message, &receipt.id.to_string())?;
+    }
+    Ok(())
 }
 
 fn put_group<W: Write>(

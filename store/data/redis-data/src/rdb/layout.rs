@@ -22,6 +22,10 @@ pub const VERSION_WRITTEN: u32 = 8;
 pub const VERSION_WITH_SUM: u32 = 5;
 /// The property of a file with only a part of a keyspace. Each of its bytes is a bucket whose keys the file has.
 pub const BUCKETS_PROPERTY: &str = "quorate-buckets";
+/// A property with the text of a cached script.
+pub const SCRIPT_PROPERTY: &str = "quorate-script";
+/// A property after a stream, for a message of `XADD IDMP`: a listpack of its producer, its name and its id.
+pub const RECEIPT_PROPERTY: &str = "quorate-receipt";
 
 /// Records other than keys.
 pub mod record {

@@ -1,5 +1,6 @@
 //! Reads a file as a sequence of items.
 
+use super::layout::{BUCKETS_PROPERTY, RECEIPT_PROPERTY, SCRIPT_PROPERTY};
 use crate::rdb::error::ReadError;
 use crate::rdb::expiring_hash::{FieldExpiries, Layout};
 use crate::rdb::format::Format;
@@ -160,7 +161,8 @@ impl<R: Read> Reader<R> {
         self.buckets
     }
 
-    fn read_property(&mut self) -> Result<(), ReadError> {
+    /// Returns the command that restores it, if it is data.
+    fn read_property(&mut self) -> Result<Option<Vec<Bytes>>, ReadError> {
         let name = self.input.string()?;
         let value = self.input.string()?;
         if name == "repl-stream-db" {
@@ -168,10 +170,15 @@ impl<R: Read> Reader<R> {
                 parse_integer(&value).ok_or_else(|| self.input.damaged("the number of a database"))?;
             // A negative number means that the stream begins with `SELECT`.
             self.stream_database = number.max(0).unsigned_abs();
-        } else if name == super::layout::BUCKETS_PROPERTY {
+        } else if name == BUCKETS_PROPERTY {
             self.buckets.get_or_insert_default().extend(value);
+        } else if name == SCRIPT_PROPERTY {
+            return Ok(Some(vec!["SCRIPT".into(), "LOAD".into(), value]));
+        } else if name == RECEIPT_PROPERTY {
+            let receipt = listpack(value).ok_or_else(|| self.input.damaged("a message of a producer"))?;
+            return Ok(Some([vec!["XIDMPRECORD".into(), self.key.clone()], receipt].concat()));
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Reads up to the next key or library of functions; `None` at the end.
@@ -179,7 +186,11 @@ impl<R: Read> Reader<R> {
         let mut expires_at_ms = None;
         loop {
             match self.input.u8()? {
-                record::AUX => self.read_property()?,
+                record::AUX => {
+                    if let Some(command) = self.read_property()? {
+                        return Ok(Some(Item::Command(command)));
+                    }
+                }
                 record::SELECT => self.database = self.input.length()?,
                 record::SIZES => self.input.pass_lengths(2)?,
                 record::FUNCTION => {

@@ -1,5 +1,7 @@
 //! Writes items to a file.
 
+use super::layout::{BUCKETS_PROPERTY, RECEIPT_PROPERTY, SCRIPT_PROPERTY};
+use super::pack::Pack;
 use crate::rdb::input::SUM;
 use crate::rdb::item::{Kind, Part};
 use crate::rdb::layout::{MAGIC, VERSION_WRITTEN, record, value};
@@ -26,9 +28,7 @@ impl<W: Write> Writer<W> {
         let mut writer = Writer { is_value: false, ..Writer::of_value(out) };
         writer.put(MAGIC)?;
         writer.put(format!("{VERSION_WRITTEN:04}").as_bytes())?;
-        writer.put(&[record::AUX])?;
-        writer.string(tool.as_bytes())?;
-        writer.string(version.as_bytes())?;
+        writer.property(tool, version.as_bytes())?;
         Ok(writer)
     }
 
@@ -89,9 +89,33 @@ impl<W: Write> Writer<W> {
     /// # Errors
     /// If the output fails.
     pub fn buckets(&mut self, buckets: &[u8]) -> io::Result<()> {
+        self.property(BUCKETS_PROPERTY, buckets)
+    }
+
+    /// Writes a cached script. Redis ignores it.
+    ///
+    /// # Errors
+    /// If the output fails.
+    pub fn script(&mut self, text: &[u8]) -> io::Result<()> {
+        self.property(SCRIPT_PROPERTY, text)
+    }
+
+    /// Writes that the last stream has made this entry of a message. Redis ignores it. A single value has no place for it.
+    pub(crate) fn receipt(&mut self, producer: &[u8], message: &[u8], id: &str) -> io::Result<()> {
+        if self.is_value {
+            return Ok(());
+        }
+        let mut pack = Pack::new();
+        for part in [producer, message, id.as_bytes()] {
+            pack.string(part);
+        }
+        self.property(RECEIPT_PROPERTY, &pack.finish().expect("the names are short"))
+    }
+
+    fn property(&mut self, name: &str, value: &[u8]) -> io::Result<()> {
         self.put(&[record::AUX])?;
-        self.string(super::layout::BUCKETS_PROPERTY.as_bytes())?;
-        self.string(buckets)
+        self.string(name.as_bytes())?;
+        self.string(value)
     }
 
     /// Writes a library of functions.

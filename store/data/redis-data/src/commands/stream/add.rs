@@ -176,6 +176,20 @@ pub(crate) fn remember(
     Ok(StreamChange::Remember { producer: producer.clone(), receipt })
 }
 
+/// `XIDMPRECORD key producer message id`: the stream remembers a message, from the time in the id of its entry on.
+pub(crate) fn xidmprecord(edit: &mut Edit<'_>) -> CommandResult {
+    let [key, producer, message] = [1, 2, 3].map(|at| edit.argument(at).clone());
+    let id = id(edit.argument(4), 0)?;
+    Options::default().set_idempotence("IDMP", &producer, Some(&message))?;
+    let stream = edit.view().stream(&key)?.ok_or(Failure::NO_SUCH_KEY)?;
+    if stream.receipt(&producer, &message, edit.now.0) != Some(id) {
+        let age_ms = edit.view().calendar().0.saturating_sub_unsigned(id.ms).max(0);
+        let receipt = Receipt { message, id, at_ms: edit.now.0.saturating_sub(age_ms) };
+        edit.make(Change::Stream { key, change: StreamChange::Remember { producer, receipt } });
+    }
+    Ok(Reply::OK)
+}
+
 pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
     let options = Options::parse(edit.arguments, true)?;
     let (at, id) = options.id.unwrap_or((edit.count(), NewId::Auto));

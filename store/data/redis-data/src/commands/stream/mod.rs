@@ -10,7 +10,7 @@ mod pending;
 mod read;
 mod read_arguments;
 
-pub(crate) use add::{remember, xadd, xdel, xlen, xsetid, xtrim};
+pub(crate) use add::{remember, xadd, xdel, xidmprecord, xlen, xsetid, xtrim};
 pub(crate) use claim::{xautoclaim, xclaim};
 pub(crate) use delete::{xackdel, xdelex};
 pub(crate) use group::xgroup;
