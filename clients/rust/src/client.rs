@@ -1,5 +1,6 @@
 //! The methods for all calls.
 
+use crate::snapshot::SnapshotOptions;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -247,15 +248,15 @@ impl Client {
     ///
     /// # Errors
     pub async fn snapshot(&self) -> Result<SnapshotStream, Error> {
-        self.snapshot_without(&[]).await
+        self.snapshot_with(&SnapshotOptions::default()).await
     }
 
-    /// The same without these shards of a keyspace with Redis data.
+    /// The same with options for a keyspace with Redis data.
     ///
     /// # Errors
     /// As for [`Client::snapshot`].
-    pub async fn snapshot_without(&self, shards: &[u32]) -> Result<SnapshotStream, Error> {
-        SnapshotStream::open(&self.core, shards).await
+    pub async fn snapshot_with(&self, options: &SnapshotOptions) -> Result<SnapshotStream, Error> {
+        SnapshotStream::open(&self.core, options).await
     }
 
     /// The cluster's members, according to a quorum.

@@ -53,6 +53,6 @@ pub use quorate_proto::{etcdserverpb as pb, mvccpb};
 pub use quorate_tls::{Identity, TlsError, TlsOptions};
 pub use quorate_types::FenceToken;
 pub use rate_limit::Counted;
-pub use snapshot::SnapshotStream;
+pub use snapshot::{SnapshotOptions, SnapshotStream};
 pub use txn::{Compare, Op, Subject, Txn};
 pub use watch::{Update, WatchOptions, Watcher};

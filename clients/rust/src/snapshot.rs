@@ -32,14 +32,27 @@ pub struct SnapshotStream {
     is_over: bool,
 }
 
+/// How a keyspace with Redis data is saved.
+#[derive(Clone, Default, Debug)]
+pub struct SnapshotOptions {
+    /// The numbers of the shards to leave out.
+    pub skipped_shards: Vec<u32>,
+    /// Whether the file gets the format of Valkey 9, instead of that of Redis.
+    pub is_for_valkey: bool,
+}
+
 impl SnapshotStream {
     /// Tries the endpoints one after the other.
-    pub(crate) async fn open(core: &Core, skipped_shards: &[u32]) -> Result<Self, Error> {
+    pub(crate) async fn open(core: &Core, options: &SnapshotOptions) -> Result<Self, Error> {
+        let SnapshotOptions { skipped_shards, is_for_valkey } = options;
         let mut left = core.endpoint_count();
         loop {
             let (endpoint, channel) = core.stream_channel().await?;
             let mut request = Request::new(pb::SnapshotRequest {});
             core.add_headers(request.metadata_mut());
+            if *is_for_valkey {
+                request.metadata_mut().insert("quorate-for-valkey", 1.into());
+            }
             if !skipped_shards.is_empty() {
                 let numbers: Vec<String> = skipped_shards.iter().map(u32::to_string).collect();
                 request

@@ -34,6 +34,7 @@ use quorate_node::RefusalCause;
 use quorate_node::WriteResult;
 use quorate_node::declaration::{Data, Level};
 use quorate_proto::etcdserverpb::ResponseHeader;
+use quorate_redis_data::rdb::Flavor;
 use quorate_types::{Bytes, Lock, LogIndex, Revision, SessionId};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -68,6 +69,8 @@ pub(crate) struct Rpc {
     pub(crate) member_option: Option<MemberOption>,
     /// The shards that a snapshot leaves out: the comma-separated metadata `quorate-skip-shards`.
     pub(crate) skipped_shards: Vec<u8>,
+    /// A snapshot of Redis data is for Valkey if it has the metadata `quorate-for-valkey`.
+    pub(crate) flavor: Flavor,
     started: Instant,
     /// The level of the call's reads.
     level: Level,
@@ -120,6 +123,7 @@ impl Rpc {
         let numbered = numbered.transpose()?;
         let options = RequestOptions { timeout: timeout(headers), require_leader, trace: None };
         let member_option = method.is_about_cluster().then(|| headers.get(member_option::HEADER)).flatten();
+        let is_for_valkey = method == Method::Snapshot && headers.contains_key("quorate-for-valkey");
         let skipped = (method == Method::Snapshot).then(|| headers.get("quorate-skip-shards")?.to_str().ok());
         let skipped = skipped.flatten().into_iter().flat_map(|numbers| numbers.split(','));
 
@@ -135,6 +139,7 @@ impl Rpc {
             principal,
             request_len_bytes: 0,
             skipped_shards: skipped.filter_map(|number| number.parse().ok()).collect(),
+            flavor: if is_for_valkey { Flavor::Valkey } else { Flavor::Redis },
             member_option: member_option.and_then(|value| MemberOption::parse(value.as_bytes())),
             started,
             level: Level::Linearizable,

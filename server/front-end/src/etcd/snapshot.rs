@@ -86,7 +86,7 @@ async fn write(
 ) -> Result<(), Status> {
     if let Some(redis_keyspace) = &call.redis_keyspace {
         let skipped = call.skipped_shards.iter().copied().map(usize::from).collect();
-        return dump(redis_keyspace, skipped, None, out).await.map_err(|error| match error {
+        return dump(redis_keyspace, skipped, None, call.flavor, out).await.map_err(|error| match error {
             DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
             DumpError::Backup(error) => Status::unavailable(error.to_string()),
             DumpError::Export(failure) => status(failure),

@@ -4,6 +4,7 @@ use crate::pipe::PipeWriter;
 use quorate_backup::{DumpWriter, ExportError, ShardRows};
 use quorate_driver::{BackupFailure, BackupStep, Keyspace};
 use quorate_node::wall_clock_ahead_ms;
+use quorate_redis_data::rdb::Flavor;
 use quorate_redis_data::{Dataset, TransactionId, UnixMs};
 use quorate_table::Snapshot;
 use quorate_types::{Bytes, ShardSet};
@@ -27,13 +28,14 @@ pub(crate) async fn dump(
     keyspace: &Keyspace,
     skipped_shards: BTreeSet<usize>,
     only_shards: Option<Vec<usize>>,
+    flavor: Flavor,
     out: PipeWriter,
 ) -> Result<(), DumpError> {
     let replica = |shard: &usize| Some((*shard, keyspace.replica_rows(*shard)?));
     let mut replicas: Vec<_> = skipped_shards.iter().filter_map(replica).collect();
     let mut backup = keyspace.backup_without(skipped_shards);
     let mut step = backup.next().await?;
-    let mut writer = blocking(|| DumpWriter::new(out, unix_now())).await?;
+    let mut writer = blocking(move || DumpWriter::with_flavor(out, unix_now(), flavor)).await?;
     if let BackupStep::Local { upto } = step {
         let rows = keyspace.local_rows(upto).await.map_err(BackupFailure::Request)?;
         return blocking(move || {

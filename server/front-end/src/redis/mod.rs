@@ -24,6 +24,7 @@ use quorate_driver::{BackupFailure, Handle, Keyspace};
 use quorate_node::declaration::{DATABASES_MAX, Data, Durability, Level};
 use quorate_node::{RedisStatus, RefusalCause, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
+use quorate_redis_data::rdb::Flavor;
 use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage, Watched, slots_of};
 use quorate_redis_server::{
     Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Homes, Info, Login, Memory, Node,
@@ -414,7 +415,7 @@ impl Store for RedisStore {
         let (out, chunks) = crate::pipe::pipe();
         let writing = tokio::spawn(async move {
             let _permit = permit;
-            dump(&keyspace, [].into(), led, out).await.map_err(|error| match error {
+            dump(&keyspace, [].into(), led, Flavor::Redis, out).await.map_err(|error| match error {
                 DumpError::Backup(BackupFailure::Request(failure)) => CommandFailure::from(failure).reply(),
                 error => Reply::error(format!("ERR {error}")),
             })

@@ -105,7 +105,7 @@ async fn outcome(dump: DumpFile) -> Result<(), Reply> {
 }
 
 fn functions_file<'a>(mut codes: impl Iterator<Item = &'a Bytes>) -> io::Result<Vec<u8>> {
-    let mut writer = rdb::Writer::new(Vec::new(), "quorate", env!("CARGO_PKG_VERSION"))?;
+    let mut writer = rdb::Writer::new(Vec::new(), rdb::Flavor::Redis, "quorate", env!("CARGO_PKG_VERSION"))?;
     codes.try_for_each(|code| writer.function(code))?;
     Ok(writer.finish()?.0)
 }

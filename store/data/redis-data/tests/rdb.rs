@@ -2,7 +2,7 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use quorate_redis_data::rdb::{Commands, Item, Key, Kind, Part, ReadError, Reader, Writer};
+use quorate_redis_data::rdb::{Commands, Flavor, Item, Key, Kind, Part, ReadError, Reader, Writer};
 use quorate_redis_data::{Command, Dataset, Outcome, UnixMs};
 use quorate_resp::Reply;
 
@@ -202,7 +202,7 @@ proptest! {
         cut in any::<prop::sample::Index>(),
         flipped in any::<prop::sample::Index>(),
     ) {
-        let mut writer = Writer::new(Vec::new(), "tool", "1").unwrap();
+        let mut writer = Writer::new(Vec::new(), Flavor::Redis, "tool", "1").unwrap();
         writer.database(database, values.len() as u64, 0).unwrap();
         let mut expect = Vec::new();
         for (number, ((kind, parts), expires_at_ms)) in values.into_iter().enumerate() {

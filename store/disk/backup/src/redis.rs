@@ -6,7 +6,7 @@
 use crate::export::ExportError;
 use crate::hash_seed::random_hash_seed;
 use quorate_crdt::MergedData;
-use quorate_redis_data::rdb::Writer;
+use quorate_redis_data::rdb::{Flavor, Writer};
 use quorate_redis_data::{DATABASES_DEFAULT, Dataset, UnixMs};
 use quorate_table::{MemoryTables, Snapshot, SnapshotWriter, TableError};
 use quorate_types::Bytes;
@@ -27,8 +27,13 @@ pub struct DumpWriter<W> {
 impl<W: Write> DumpWriter<W> {
     /// Begins a file without the keys that have expired at `now`.
     pub fn new(out: W, now: UnixMs) -> Result<DumpWriter<W>, ExportError> {
+        DumpWriter::with_flavor(out, now, Flavor::Redis)
+    }
+
+    /// The same for this server.
+    pub fn with_flavor(out: W, now: UnixMs, flavor: Flavor) -> Result<DumpWriter<W>, ExportError> {
         Ok(DumpWriter {
-            writer: Writer::new(out, "quorate-ver", env!("CARGO_PKG_VERSION"))?,
+            writer: Writer::new(out, flavor, "quorate-ver", env!("CARGO_PKG_VERSION"))?,
             now,
             libraries: Vec::new(),
             scripts: BTreeSet::new(),

@@ -5,7 +5,7 @@ use crate::api::Api;
 use crate::load::dumps;
 use crate::survey::keyspaces;
 use quorate_backup::SUM_LEN_BYTES;
-use quorate_client::Client;
+use quorate_client::{Client, SnapshotOptions};
 use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json, progress_line};
@@ -41,6 +41,9 @@ pub(crate) struct Args {
     /// Then delete the oldest backups in the same parent directory, until this many are left
     #[arg(long = "keep-last", value_name = "N", requires = "all")]
     keep: Option<NonZeroUsize>,
+    /// Save Redis data in the format of Valkey 9. Valkey needs this only if fields of hashes expire
+    #[arg(long)]
+    for_valkey: bool,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -328,7 +331,8 @@ impl Args {
     /// Writes the stream to a file and syncs it. Returns its length.
     async fn receive(&self, client: &Client, skipped: &[u32], part: &NamedTempFile) -> Result<u64, Failure> {
         let failed = |source| Failure::File { path: part.path().to_owned(), source };
-        let mut stream = client.snapshot_without(skipped).await?;
+        let options = SnapshotOptions { skipped_shards: skipped.to_vec(), is_for_valkey: self.for_valkey };
+        let mut stream = client.snapshot_with(&options).await?;
         let mut out = BufWriter::new(part.as_file());
         let progress = progress_line("{binary_bytes} of {binary_total_bytes}");
         let mut len_bytes = 0;

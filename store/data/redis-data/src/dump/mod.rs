@@ -30,10 +30,11 @@ impl Held<'_> {
                 let shifted = |at_ms: i64| at_ms.saturating_add(ahead_ms).max(0);
                 writer.expiring_hash(self.key, expires_at_ms, shifted(first_ms), hash.len() as u64)?;
                 hash.fields().try_for_each(|field| {
-                    let later_ms =
-                        field.expires_at_ms.map(|at_ms| shifted(at_ms).abs_diff(shifted(first_ms)));
-                    writer.length(later_ms.map_or(0, |later_ms| later_ms + 1))?;
-                    writer.part(Part::Field(&field.name, &field.value))
+                    writer.expiring_field(
+                        Part::Field(&field.name, &field.value),
+                        shifted(first_ms),
+                        field.expires_at_ms.map(shifted),
+                    )
                 })
             }
             Value::Set(set) => {

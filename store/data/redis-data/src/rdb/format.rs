@@ -42,3 +42,11 @@ impl Format {
         !matches!(self, Format::Redis { version: ..VERSION_WITH_SUM })
     }
 }
+
+/// The server that must be able to load a written file. The choice matters only if fields expire.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Flavor {
+    Redis,
+    /// Version 9 or later.
+    Valkey,
+}

@@ -24,7 +24,7 @@ mod write;
 
 pub use commands::Commands;
 pub use error::ReadError;
-pub use format::{HEADER_LEN_BYTES, is_file};
+pub use format::{Flavor, HEADER_LEN_BYTES, is_file};
 pub use item::{Item, Key, Kind, ModuleType, Part};
 pub use pack::Pack;
 pub use read::{Reader, functions};

@@ -1,6 +1,7 @@
 //! Writes items to a file.
 
-use super::layout::{BUCKETS_PROPERTY, RECEIPT_PROPERTY, SCRIPT_PROPERTY};
+use super::format::Flavor;
+use super::layout::{BUCKETS_PROPERTY, RECEIPT_PROPERTY, SCRIPT_PROPERTY, VALKEY_MAGIC, VALKEY_VERSION};
 use super::pack::Pack;
 use crate::rdb::input::SUM;
 use crate::rdb::item::{Kind, Part};
@@ -17,6 +18,7 @@ pub struct Writer<W> {
     left: u64,
     /// Whether this is a single value, as `DUMP` returns it.
     is_value: bool,
+    flavor: Flavor,
 }
 
 impl<W: Write> Writer<W> {
@@ -24,17 +26,21 @@ impl<W: Write> Writer<W> {
     ///
     /// # Errors
     /// If the output fails.
-    pub fn new(out: W, tool: &str, version: &str) -> io::Result<Writer<W>> {
-        let mut writer = Writer { is_value: false, ..Writer::of_value(out) };
-        writer.put(MAGIC)?;
-        writer.put(format!("{VERSION_WRITTEN:04}").as_bytes())?;
+    pub fn new(out: W, flavor: Flavor, tool: &str, version: &str) -> io::Result<Writer<W>> {
+        let mut writer = Writer { is_value: false, flavor, ..Writer::of_value(out) };
+        let (magic, digits): (&[u8], _) = match flavor {
+            Flavor::Redis => (MAGIC, format!("{VERSION_WRITTEN:04}")),
+            Flavor::Valkey => (VALKEY_MAGIC, format!("{VALKEY_VERSION:03}")),
+        };
+        writer.put(magic)?;
+        writer.put(digits.as_bytes())?;
         writer.property(tool, version.as_bytes())?;
         Ok(writer)
     }
 
     /// Writes a single value, as `DUMP` returns it. The name and expiry of the key are left out.
     pub fn of_value(out: W) -> Writer<W> {
-        Writer { out, sum: SUM.digest(), len_bytes: 0, left: 0, is_value: true }
+        Writer { out, sum: SUM.digest(), len_bytes: 0, left: 0, is_value: true, flavor: Flavor::Redis }
     }
 
     /// Selects the database for the following keys. `keys` is their number, and `expiring` the number of those that
@@ -100,7 +106,7 @@ impl<W: Write> Writer<W> {
         self.property(SCRIPT_PROPERTY, text)
     }
 
-    /// Writes that the last stream has made this entry of a message. Redis ignores it. A single value has no place for it.
+    /// Writes that the last stream has made this entry of a message. Redis ignores it. `DUMP` leaves it out.
     pub(crate) fn receipt(&mut self, producer: &[u8], message: &[u8], id: &str) -> io::Result<()> {
         if self.is_value {
             return Ok(());
@@ -138,9 +144,7 @@ impl<W: Write> Writer<W> {
         self.begin(name, expires_at_ms, value::STREAM_2)
     }
 
-    /// Starts a key with a hash of this number of fields, of which the first expires at `first_ms`. Before each field,
-    /// the caller writes a [length](Writer::length): 0, or 1 and the milliseconds by which it expires later than that.
-    /// Redis reads this since 7.4, and Valkey does not.
+    /// Starts a key with a hash of this number of fields, of which the first expires at `first_ms`.
     ///
     /// # Errors
     /// If the output fails.
@@ -154,10 +158,29 @@ impl<W: Write> Writer<W> {
         first_ms: i64,
         fields: u64,
     ) -> io::Result<()> {
-        self.begin(name, expires_at_ms, value::EXPIRING_HASH)?;
+        if self.flavor == Flavor::Valkey {
+            self.begin(name, expires_at_ms, value::VALKEY_EXPIRING_HASH)?;
+        } else {
+            self.begin(name, expires_at_ms, value::EXPIRING_HASH)?;
+            self.put(&first_ms.to_le_bytes())?;
+        }
         self.left = fields;
-        self.put(&first_ms.to_le_bytes())?;
         self.length(fields)
+    }
+
+    /// Writes a field of such a hash, with its expiry.
+    pub(crate) fn expiring_field(
+        &mut self,
+        field: Part<&[u8]>,
+        first_ms: i64,
+        at_ms: Option<i64>,
+    ) -> io::Result<()> {
+        if self.flavor == Flavor::Valkey {
+            self.part(field)?;
+            return self.put(&at_ms.unwrap_or(-1).to_le_bytes());
+        }
+        self.length(at_ms.map_or(0, |at_ms| at_ms.abs_diff(first_ms) + 1))?;
+        self.part(field)
     }
 
     /// Writes a part of the last key.
