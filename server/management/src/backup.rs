@@ -182,8 +182,9 @@ async fn claim(
         handle.default_keyspace().local_view().members().bootstrap_id
     );
     let id = Bucket::claim(&destination, &cluster).await.map_err(|error| failed(&error))?;
+    let claimed = Bucket::open(&destination).await.map_err(|error| failed(&error))?;
     Ok(Settings {
-        destination,
+        destination: Destination { old_keys: claimed.old_keys().to_vec(), ..destination },
         id,
         keep_s,
         interval_s,

@@ -1,7 +1,7 @@
 //! `quorate backup enable` and `disable`.
 
 use super::archive::{Archive, POLL_INTERVAL};
-use super::options::{Access, Context};
+use super::options::{Access, Context, read_key};
 use super::status;
 use crate::api::repeated;
 use quorate_command::args::duration;
@@ -12,6 +12,7 @@ use quorate_health::text::time;
 use quorate_management::{BackupInfo, BackupRequest};
 use quorate_types::GroupId;
 use serde_json::json;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const KEEP_S: u32 = 7 * 86_400;
@@ -46,6 +47,9 @@ pub(crate) struct Args {
     confirmation: Confirmation,
     #[command(flatten)]
     access: Access,
+    /// Replace the key in this file by that of --encryption-key-file. The new one then restores all moments
+    #[arg(long, value_name = "FILE", requires = "key_file")]
+    old_encryption_key_file: Option<PathBuf>,
 }
 
 impl Args {
@@ -63,8 +67,9 @@ impl Args {
                 format!("This shortens the retention from {was} to {now}. The nodes delete older moments.");
             self.confirmation.ask(&effect)?;
         }
-        let request =
-            json!(BackupRequest { destination: self.access.destination(&self.url)?, keep_s, interval_s });
+        let mut destination = self.access.destination(&self.url)?;
+        destination.old_keys.extend(self.old_encryption_key_file.as_deref().map(read_key).transpose()?);
+        let request = json!(BackupRequest { destination, keep_s, interval_s });
         runtime
             .block_on(repeated(async || api.send::<BackupInfo>("/v1/backup/enable", Some(&request)).await))?;
         let mut archive = Archive::open(context, None, None)?;

@@ -7,7 +7,7 @@ use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_health::{Health, Kind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tokio::runtime::Runtime;
 
 pub(super) struct Context {
@@ -54,12 +54,15 @@ pub(super) struct Access {
     s3_region: Option<String>,
 }
 
+pub(super) fn read_key(path: &Path) -> Result<String, Failure> {
+    let text =
+        std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.to_owned(), source })?;
+    Ok(text.trim().to_owned())
+}
+
 impl Access {
     pub fn destination(&self, url: &str) -> Result<Destination, Failure> {
-        let read = |path: &PathBuf| {
-            std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.clone(), source })
-        };
-        let key = self.key_file.as_ref().map(read).transpose()?.map(|key| key.trim().to_owned());
+        let key = self.key_file.as_deref().map(read_key).transpose()?;
         let url = url.strip_prefix("file://").unwrap_or(url);
         if !url.contains("://") {
             let mut path = PathBuf::new();
@@ -91,6 +94,7 @@ impl Access {
             access_key_id: lasting("AWS_ACCESS_KEY_ID"),
             secret_access_key: lasting("AWS_SECRET_ACCESS_KEY"),
             key,
+            old_keys: Vec::new(),
         })
     }
 }

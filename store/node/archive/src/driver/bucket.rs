@@ -1,6 +1,8 @@
 //! Reads and writes the objects of one backup.
 //!
 //! **Invariant:** a manifest is written only while the object `cluster` names this backup.
+//!
+//! **Invariant:** that object has all earlier keys, encrypted with the newest one. So this one opens all objects.
 
 use super::s3;
 use super::seal::{self, Seal};
@@ -24,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 const CONCURRENT_READS: usize = 8;
 /// Shorter keys could be guessed.
 const KEY_LEN_MIN: usize = 32;
+/// A damaged object is tried with each key.
+const OLD_KEYS_MAX: usize = 256;
 /// The claim must be readable without the key.
 const UNSEALED: Seal = Seal { id: 0, secret: None };
 
@@ -32,6 +36,8 @@ pub struct Bucket {
     store: Box<dyn ObjectStore>,
     root: Path,
     seal: Seal,
+    /// The newest one first.
+    old_keys: Vec<String>,
 }
 
 /// The content of the object `cluster`.
@@ -40,7 +46,7 @@ struct Claim {
     /// A random number.
     id: u64,
     is_encrypted: bool,
-    /// An empty object, which shows whether a key is the right one.
+    /// An object with the old keys, or an empty one. It shows whether a key is the right one.
     proof: Bytes,
 }
 
@@ -58,12 +64,24 @@ pub enum BucketError {
     Damaged(String),
     #[error("{0} has the backup of another cluster: choose another path")]
     OtherCluster(String),
-    #[error("the backup in {0} is encrypted: name its key with --key-file")]
+    #[error("the backup in {0} is encrypted: name its key with --encryption-key-file")]
     NeedsKey(String),
     #[error("the key is wrong for the backup in {0}: no moment can be restored without the right one")]
     WrongKey(String),
     #[error("the backup in {0} is not encrypted: use it without a key, or choose another path")]
     NeedsNoKey(String),
+    #[error(
+        "the backup in {0} has another key. To replace it, also name that one with --old-encryption-key-file"
+    )]
+    OtherKey(String),
+}
+
+impl Claim {
+    /// `None` if `seal` has the wrong key.
+    fn old_keys(&self, seal: &Seal) -> Option<Vec<String>> {
+        let content = seal.open(CLAIM, self.proof.to_vec())?;
+        if content.is_empty() { Some(Vec::new()) } else { decode_whole(content).ok() }
+    }
 }
 
 impl Bucket {
@@ -109,7 +127,13 @@ impl Bucket {
                 _ => return Err(invalid(&"use s3://BUCKET/PATH, or the absolute path of a directory")),
             };
         let root = Path::parse(path).map_err(|error| invalid(&error))?;
-        Ok(Bucket { url: url.to_owned(), store, root, seal: Seal { id, secret: destination.key.clone() } })
+        Ok(Bucket {
+            url: url.to_owned(),
+            store,
+            root,
+            seal: Seal { id, secret: destination.key.clone() },
+            old_keys: destination.old_keys.clone(),
+        })
     }
 
     /// An existing backup of any cluster, for reading.
@@ -124,10 +148,11 @@ impl Bucket {
         })
     }
 
-    /// Reserves a destination for `cluster`, unless that has it already. Returns the id of the backup.
+    /// Reserves a destination for `cluster`, unless that has it already. If one of its old keys is the present one,
+    /// the backup gets its new key. Returns the id of the backup.
     ///
     /// # Errors
-    /// [`BucketError`]. No existing backup was changed.
+    /// [`BucketError`]. The key may have changed, and the call can be repeated. Nothing else was changed.
     pub fn claim<'a>(
         destination: &'a Destination,
         cluster: &'a str,
@@ -141,13 +166,17 @@ impl Bucket {
                 Err(BucketError::NoBackup(_)) => bucket.write_claim(cluster).await?,
                 found => drop(found?),
             }
-            let claim = bucket.read_claim().await?;
+            let mut claim = bucket.read_claim().await?;
             if claim.cluster != cluster {
                 return Err(BucketError::OtherCluster(bucket.url));
             }
-            bucket.adopt(&claim)?;
-            for name in CLAIMS {
-                if bucket.read_copy(name).await.is_err() {
+            match bucket.adopt(&claim) {
+                Err(BucketError::WrongKey(_)) => claim.proof = bucket.proof_for_new_key(&claim)?,
+                adopted => adopted?,
+            }
+            // Readers prefer the first copy, so a new key takes effect with the last write.
+            for name in CLAIMS.into_iter().rev() {
+                if !bucket.read_copy(name).await.is_ok_and(|copy| copy.proof == claim.proof) {
                     bucket
                         .call(
                             bucket
@@ -197,13 +226,42 @@ impl Bucket {
 
     fn adopt(&mut self, claim: &Claim) -> Result<(), BucketError> {
         self.seal.id = claim.id;
-        let error = match (claim.is_encrypted, &self.seal.secret) {
-            (true, None) => BucketError::NeedsKey,
-            (false, Some(_)) => BucketError::NeedsNoKey,
-            _ if self.seal.open(CLAIM, claim.proof.to_vec()).is_none() => BucketError::WrongKey,
-            _ => return Ok(()),
+        let url = self.url.clone();
+        self.old_keys = match (claim.is_encrypted, &self.seal.secret) {
+            (true, None) => return Err(BucketError::NeedsKey(url)),
+            (false, Some(_)) => return Err(BucketError::NeedsNoKey(url)),
+            _ => claim.old_keys(&self.seal).ok_or(BucketError::WrongKey(url))?,
         };
-        Err(error(self.url.clone()))
+        Ok(())
+    }
+
+    /// The keys that the backup has had before its present one. [`Bucket::new`] needs them to read older objects.
+    #[must_use]
+    pub fn old_keys(&self) -> &[String] {
+        &self.old_keys
+    }
+
+    fn old_seal(&self, key: &str) -> Seal {
+        Seal { id: self.seal.id, secret: Some(key.to_owned()) }
+    }
+
+    fn proof_for_new_key(&self, claim: &Claim) -> Result<Bytes, BucketError> {
+        let opened = self.old_keys.iter().find_map(|key| Some((key, claim.old_keys(&self.old_seal(key))?)));
+        let (present, mut keys) = opened.ok_or_else(|| BucketError::OtherKey(self.url.clone()))?;
+        if keys.len() >= OLD_KEYS_MAX {
+            return Err(BucketError::Invalid(format!(
+                "{} has had {OLD_KEYS_MAX} keys: choose another path",
+                self.url
+            )));
+        }
+        keys.insert(0, present.clone());
+        Ok(self.seal.close(CLAIM, &keys.encoded()).into())
+    }
+
+    /// `None` if the object is damaged.
+    fn unseal(&self, name: &str, object: &[u8]) -> Option<Bytes> {
+        let with_old_key = |key: &String| self.old_seal(key).open(name, object.to_vec());
+        self.seal.open(name, object.to_vec()).or_else(|| self.old_keys.iter().find_map(with_old_key))
     }
 
     /// Checks that the destination still has this backup.
@@ -244,7 +302,7 @@ impl Bucket {
     pub async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
         let object =
             self.get_sealed(name).await.map_err(|error| ObjectError::Unreachable(error.to_string()))?;
-        self.seal.open(name, object.ok_or(ObjectError::Missing)?.into()).ok_or(ObjectError::Damaged)
+        self.unseal(name, &object.ok_or(ObjectError::Missing)?).ok_or(ObjectError::Damaged)
     }
 
     pub async fn exists(&self, name: &str) -> Result<bool, BucketError> {
@@ -306,7 +364,7 @@ impl Bucket {
             let mut objects = stream::iter(names.clone()).map(read).buffered(CONCURRENT_READS);
             while let Some((object, name)) = objects.next().await {
                 let Some(object) = object? else { continue };
-                match self.seal.open(&name, object.into()).and_then(|content| decode_whole(content).ok()) {
+                match self.unseal(&name, &object).and_then(|content| decode_whole(content).ok()) {
                     Some((header, manifest)) => manifests.push((name, header, manifest)),
                     None => damaged.push(name),
                 }

@@ -20,6 +20,9 @@ pub struct Destination {
     pub secret_access_key: Option<String>,
     /// The secret that the objects are encrypted with.
     pub key: Option<String>,
+    /// The secrets of older objects. To change the key of a backup, name its present one here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub old_keys: Vec<String>,
 }
 
 /// What the default keyspace stores for all nodes.
