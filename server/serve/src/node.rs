@@ -468,6 +468,7 @@ impl Options {
             listen_peer,
             peer_tls,
             peer_secret: self.tls.peer_secret()?,
+            peer_transition: self.tls.peer_transition(),
             trusts_peer_network: self.tls.trusts_peer_network(),
             name,
             cluster_token,

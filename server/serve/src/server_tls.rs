@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_driver::PeerSecret;
+use quorate_driver::{PeerSecret, PeerTransition};
 use quorate_tls::{Allowed, Identity, Protocol, TlsOptions, self_signed};
 use serde::{Deserialize, Serialize};
 
@@ -70,6 +70,9 @@ pub(crate) struct ServerTlsArgs {
     /// A file with a secret that all members share, as proof of membership; create it with `openssl rand -hex 32`
     #[arg(long, value_name = "FILE", env = "QUORATE_PEER_SECRET_FILE")]
     peer_secret_file: Option<PathBuf>,
+    /// Also work with members that do not have this protection yet, to turn it on node by node
+    #[arg(long, value_name = "WHAT,…", value_enum, value_delimiter = ',')]
+    peer_transition: Option<Vec<Protection>>,
     /// Listen for peers beyond loopback without certificates or a secret: anyone who can reach this port has full
     /// access
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -83,6 +86,13 @@ pub(crate) struct ServerTlsArgs {
     /// Cipher suites for TLS 1.2 [default: all secure ones]
     #[arg(long, value_name = "SUITE,…", value_delimiter = ',')]
     cipher_suites: Option<Vec<String>>,
+}
+
+#[derive(clap::ValueEnum, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(rename_all = "kebab-case")]
+enum Protection {
+    Tls,
+    Secret,
 }
 
 /// The options for one port.
@@ -166,6 +176,11 @@ impl ServerTlsArgs {
     pub(crate) fn peer_secret(&self) -> Result<Option<PeerSecret>, Failure> {
         let secret = self.peer_secret_file.as_deref().map(PeerSecret::read).transpose();
         secret.map_err(|error| Failure::new(format!("--peer-secret-file: {error}")))
+    }
+
+    pub(crate) fn peer_transition(&self) -> PeerTransition {
+        let named = self.peer_transition.as_deref().unwrap_or_default();
+        PeerTransition { tls: named.contains(&Protection::Tls), secret: named.contains(&Protection::Secret) }
     }
 
     /// Whether peers can connect without any proof of membership.

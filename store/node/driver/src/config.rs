@@ -1,6 +1,6 @@
 //! The settings of a node.
 
-use crate::peer_auth::PeerSecret;
+use crate::peer_auth::{PeerSecret, PeerTransition};
 use quorate_membership::Member;
 use quorate_membership::failure_detector::PhiThreshold;
 use quorate_node::declaration::Declarations;
@@ -50,6 +50,8 @@ pub struct NodeConfig {
     pub peer_tls: Option<TlsOptions>,
     /// The secret with which members prove their membership to each other. Must be the same on all members.
     pub peer_secret: Option<PeerSecret>,
+    /// Which of these two some members may lack.
+    pub peer_transition: PeerTransition,
     /// Allows listening for peers on addresses other than loopback without certificates or a secret. Then anyone who
     /// can reach the address has full access to all data.
     pub trusts_peer_network: bool,

@@ -131,7 +131,7 @@ pub use monitoring::StatusSource;
 pub use notifications_file::restore_notifications;
 pub use open::restore;
 pub use open::{allow_move, fork};
-pub use peer_auth::{PeerSecret, SecretError};
+pub use peer_auth::{PeerSecret, PeerTransition, SecretError};
 pub use peers::is_exposed;
 pub use pubsub::PubSub;
 pub use quorate_control::monitor::MemberHealth;

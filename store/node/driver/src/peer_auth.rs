@@ -34,6 +34,14 @@ pub enum SecretError {
     TooShort { path: PathBuf },
 }
 
+/// The protection that some members do not have yet, while it is turned on or off node by node. It is used where both
+/// sides have it. It keeps no attacker out until it is required.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct PeerTransition {
+    pub tls: bool,
+    pub secret: bool,
+}
+
 /// The secrets that members share. Clones share them.
 #[derive(Clone)]
 pub struct PeerSecret(Arc<[hmac::Key]>);
@@ -88,7 +96,7 @@ impl PeerSecret {
 
     /// Starts an exchange. `channel` identifies the TLS session; it is empty without TLS.
     pub fn begin(&self, channel: &[u8]) -> Proof {
-        let mut proof = Proof { secret: self.clone(), used: 0, transcript: Vec::new() };
+        let mut proof = Proof { secret: self.clone(), used: 0, transcript: Vec::new(), is_optional: false };
         proof.add(&[channel.len() as u8]);
         proof.add(channel);
         proof
@@ -128,9 +136,16 @@ pub struct Proof {
     /// The secret that this exchange uses.
     used: usize,
     transcript: Vec<u8>,
+    /// Whether the exchange continues without a proof if the other side has no secret.
+    pub is_optional: bool,
 }
 
 impl Proof {
+    #[must_use]
+    pub fn optional_if(self, is_optional: bool) -> Proof {
+        Proof { is_optional, ..self }
+    }
+
     /// Adds a message that either side has sent.
     pub fn add(&mut self, message: &[u8]) {
         self.transcript.extend_from_slice(message);

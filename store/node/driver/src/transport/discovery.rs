@@ -101,7 +101,7 @@ impl Visitor {
         mut stream: TcpStream,
         security: &PeerSecurity,
     ) -> Result<Option<Hello>, HandshakeError> {
-        let Some(tls) = security.tls() else {
+        let Some(tls) = security.tls_for(&stream).await? else {
             return accept_handshake(&mut stream, ClusterId(0), NodeId(0), self, security.proof()).await;
         };
         let mut stream = tls.acceptor.accept(stream, PAUSE).await?.stream;

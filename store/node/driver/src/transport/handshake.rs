@@ -9,6 +9,8 @@
 //! acceptor: 1 B: 0 accepted, else the reason for the rejection; 32 B proof, if members share a secret
 //! ```
 //!
+//! A dialer without a secret sends zeros in place of its random bytes.
+//!
 //! An initial member of a new cluster first connects with "QRINIT", and with the id of its data directory in place of
 //! the bootstrap id. The connection ends with the response.
 //!
@@ -38,6 +40,7 @@ const MAX_MEMBERS_LEN_BYTES: usize = 2 * MEMBERS_MAX * MEMBER_LEN_MAX_BYTES;
 const MAX_URLS_LEN_BYTES: usize = 4096;
 /// The acceptor's code that requests a proof of membership.
 const PROVE: u8 = 64;
+const NO_SECRET: [u8; PROOF_LEN_BYTES] = [0; PROOF_LEN_BYTES];
 
 /// The purpose of a connection, according to its first bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -260,8 +263,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
         purpose: Purpose,
         hello: &Hello,
     ) -> Result<Result<(), Refused>, HandshakeError> {
-        self.send(&encode(purpose, hello)?).await?;
+        let nonce = if self.proof.is_some() { random()? } else { NO_SECRET };
+        self.send(&encode(purpose, hello, &nonce)).await?;
         let code = self.receive(1).await?[0];
+        self.proof.take_if(|proof| proof.is_optional && code != PROVE);
         if self.proof.is_none() {
             return Ok(Refused::check(code));
         }
@@ -281,7 +286,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
     }
 }
 
-fn encode(purpose: Purpose, hello: &Hello) -> io::Result<Vec<u8>> {
+fn encode(purpose: Purpose, hello: &Hello, nonce: &[u8; PROOF_LEN_BYTES]) -> Vec<u8> {
     let places = [&*hello.peer_address, &*hello.client_urls].join(",");
     let urls =
         if places.len() <= MAX_URLS_LEN_BYTES { places.as_bytes() } else { hello.peer_address.as_bytes() };
@@ -294,13 +299,13 @@ fn encode(purpose: Purpose, hello: &Hello) -> io::Result<Vec<u8>> {
     bytes.extend_from_slice(&hello.bootstrap_id.to_le_bytes());
     bytes.extend_from_slice(&hello.cluster_version.0.to_le_bytes());
     bytes.push(hello.lane);
-    bytes.extend_from_slice(&random()?);
+    bytes.extend_from_slice(nonce);
     bytes.extend_from_slice(&(urls.len() as u16).to_le_bytes());
     bytes.extend_from_slice(urls);
     let runs = hello.runs.encoded();
     bytes.extend_from_slice(&(runs.len() as u16).to_le_bytes());
     bytes.extend_from_slice(&runs);
-    Ok(bytes)
+    bytes
 }
 
 /// Introduces this node. With a `proof`, both sides must have the same secret.
@@ -516,6 +521,7 @@ async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
         return Ok(Err(Refused::Version));
     }
     let fixed = exchange.receive(FIXED_LEN_BYTES).await?;
+    exchange.proof.take_if(|proof| proof.is_optional && fixed[..FIXED_LEN_BYTES - 2].ends_with(&NO_SECRET));
     let urls_len_bytes = number(&fixed[FIXED_LEN_BYTES - 2..]) as usize;
     if urls_len_bytes > MAX_URLS_LEN_BYTES {
         return Ok(Err(Refused::Protocol));
@@ -614,7 +620,7 @@ mod tests {
     #[test]
     fn the_first_bytes_identify_the_dialer() {
         for purpose in Purpose::ALL {
-            let bytes = encode(purpose, &hello()).expect("random");
+            let bytes = encode(purpose, &hello(), &super::NO_SECRET);
             assert_eq!(dialer(bytes.first_chunk().expect("the introduction is longer")), NodeId(1));
         }
     }

@@ -251,7 +251,7 @@ async fn serve(
     let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
     socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))?;
     let security = &accepted.security;
-    let Some(tls) = security.tls() else {
+    let Some(tls) = handshakes.run(security.tls_for(&stream)).await.ok_or(ServeError::Evicted)?? else {
         let mut stream = stream;
         let pending_handshake = run_handshake(&mut stream, accepted, security.proof(), None);
         let Some(hello) = handshakes.run(pending_handshake).await.ok_or(ServeError::Evicted)?? else {

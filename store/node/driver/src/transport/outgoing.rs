@@ -13,7 +13,7 @@
 use super::frame::{self, LONG_LEN_BYTES};
 use super::handshake::{HandshakeError, Hello, Refused, dial};
 use super::link::Link;
-use super::security::{PeerSecurity, host_of};
+use super::security::{Dialed, PeerSecurity};
 use super::socket::{self, in_time};
 use crate::clock::Clock;
 use crate::meters::PeerTraffic;
@@ -345,16 +345,16 @@ fn on_refused(
 }
 
 async fn connect(address: &str, hello: &Hello, security: &PeerSecurity) -> Result<Link, HandshakeError> {
-    let mut stream = socket::open(address).await?;
+    let stream = socket::open(address).await?;
     let handshake = async {
-        let Some(tls) = security.tls() else {
-            dial(&mut stream, hello, security.proof()).await?;
-            return Ok(Link::Plain(stream));
-        };
-        let mut stream = tls.connector.connect(host_of(address), stream).await?;
-        let proof = security.proof_inside(stream.get_ref().1)?;
-        dial(&mut stream, hello, proof).await?;
-        Ok(Link::from(stream))
+        match security.secure(address, stream).await? {
+            (Dialed::Plain(mut stream), proof) => {
+                dial(&mut stream, hello, proof).await.map(|()| Link::Plain(stream))
+            }
+            (Dialed::Secure(mut stream), proof) => {
+                dial(&mut stream, hello, proof).await.map(|()| Link::from(*stream))
+            }
+        }
     };
     in_time(handshake).await
 }
