@@ -6,8 +6,9 @@ use crate::response::{Request, Response};
 use bytes::Bytes;
 use http::{HeaderMap, header};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use quorate_tls::{TlsError, TlsOptions, unix_path};
+use quorate_tls::{TlsError, TlsOptions, socket_path};
 use quorate_types::BoxFuture;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ struct Pools {
     secure: OnceLock<Pool<Full<Bytes>>>,
     tls: TlsOptions,
     connect_timeout: Duration,
+    /// A Unix socket that replaces all hosts.
+    socket: Option<Arc<Path>>,
 }
 
 impl Default for HttpClient {
@@ -36,19 +39,21 @@ impl HttpClient {
     /// `tls` applies to URLs with `https`. A connection must be open within `connect_timeout`.
     #[must_use]
     pub fn new(tls: TlsOptions, connect_timeout: Duration) -> HttpClient {
-        let plain = Pool::new(None, false, connect_timeout).expect("there are no certificates");
-        HttpClient(Arc::new(Pools { plain, secure: OnceLock::new(), tls, connect_timeout }))
+        HttpClient::through(None, tls, connect_timeout)
     }
 
-    /// The client for an endpoint that an operator has named. For `unix://PATH`, it sends all requests with `http` to
+    fn through(socket: Option<Arc<Path>>, tls: TlsOptions, connect_timeout: Duration) -> HttpClient {
+        let dial = Dial::new(None, false, connect_timeout).expect("there are no certificates");
+        let plain = Pool::with(dial.through(socket.clone()), false);
+        HttpClient(Arc::new(Pools { plain, secure: OnceLock::new(), tls, connect_timeout, socket }))
+    }
+
+    /// The client for an endpoint that an operator has named. For a Unix socket, it sends all requests to
     /// that socket. The URL of a request can never name one.
     #[must_use]
     pub fn for_endpoint(&self, endpoint: &str) -> HttpClient {
-        let Some(socket) = unix_path(endpoint) else { return self.clone() };
-        let tls = self.0.tls.clone();
-        let connect_timeout = self.0.connect_timeout;
-        let plain = Pool::with(Dial::unix(socket, connect_timeout), false);
-        HttpClient(Arc::new(Pools { plain, secure: OnceLock::new(), tls, connect_timeout }))
+        let Some(socket) = socket_path(endpoint) else { return self.clone() };
+        HttpClient::through(Some(socket.into()), self.0.tls.clone(), self.0.connect_timeout)
     }
 
     /// Sends a request and reads the whole response, of at most `body_len_max_bytes`.
@@ -92,7 +97,8 @@ impl Pools {
         if let Some(pool) = self.secure.get() {
             return Ok(pool);
         }
-        let pool = Pool::new(Some(&self.tls), false, self.connect_timeout)?;
+        let dial = Dial::new(Some(&self.tls), false, self.connect_timeout)?;
+        let pool = Pool::with(dial.through(self.socket.clone()), false);
         Ok(self.secure.get_or_init(|| pool))
     }
 }

@@ -3,7 +3,7 @@
 use http::Uri;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
-use quorate_tls::{Connector, DialledStream, TlsError, TlsOptions};
+use quorate_tls::{ClientStream, Connector, DialledStream, TlsError, TlsOptions};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,9 +18,8 @@ use tower_service::Service;
 /// A connection with or without TLS.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl Stream for TcpStream {}
-impl Stream for UnixStream {}
-impl Stream for DialledStream<TcpStream> {}
+impl Stream for ClientStream {}
+impl Stream for DialledStream<ClientStream> {}
 
 impl Connection for Box<dyn Stream> {
     fn connected(&self) -> Connected {
@@ -49,18 +48,20 @@ impl Dial {
         Ok(Dial { tls, socket: None, timeout })
     }
 
-    pub(crate) fn unix(socket: &Path, timeout: Duration) -> Dial {
-        Dial { tls: None, socket: Some(socket.into()), timeout }
+    pub(crate) fn through(self, socket: Option<Arc<Path>>) -> Dial {
+        Dial { socket, ..self }
     }
 
     async fn connect(&self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
-        if let Some(socket) = &self.socket {
-            return Ok(Box::new(UnixStream::connect(socket).await?));
-        }
         let host = uri.host().unwrap_or_default();
-        let port = uri.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let socket = reach(&format!("{host}:{port}"), self.timeout).await?;
-        socket.set_nodelay(true)?;
+        let socket = if let Some(path) = &self.socket {
+            ClientStream::Unix(UnixStream::connect(path).await?)
+        } else {
+            let port = uri.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+            let socket = reach(&format!("{host}:{port}"), self.timeout).await?;
+            socket.set_nodelay(true)?;
+            ClientStream::Tcp(socket)
+        };
         let Some(tls) = &self.tls else { return Ok(Box::new(socket)) };
         Ok(Box::new(tls.connect(host, socket).await.map_err(io::Error::other)?))
     }

@@ -1,11 +1,10 @@
 //! A connection to a Redis server. It sends requests together and receives the responses in order.
 
 use quorate_resp::{Reply, ReplyLimits, ReplyParser, put_request};
-use quorate_tls::{Connector, TlsOptions};
+use quorate_tls::{Connector, TlsOptions, certificate_host, dial, unix_path};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for all responses of a batch.
@@ -84,10 +83,9 @@ impl RedisLink {
 }
 
 pub(crate) async fn connect(address: &str, tls: Option<&TlsOptions>) -> io::Result<Box<dyn Stream>> {
-    let stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
-    let Some(tls) = tls else { return Ok(Box::new(stream)) };
+    let stream = dial(address).await?;
+    // The Unix socket of a Redis server has no TLS.
+    let Some(tls) = tls.filter(|_| unix_path(address).is_none()) else { return Ok(Box::new(stream)) };
     let connector = Connector::new(tls, &[]).map_err(io::Error::other)?;
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    Ok(Box::new(connector.connect(host, stream).await.map_err(io::Error::other)?))
+    Ok(Box::new(connector.connect(certificate_host(address), stream).await.map_err(io::Error::other)?))
 }

@@ -40,7 +40,7 @@ pub use allowed::Allowed;
 pub use authority::Authority;
 pub use client_listener::{ClientAddress, ClientListener, ClientSockets, ClientStream, NewConnection};
 pub use connector::{Connector, DialerCertificate};
-pub use dial::SecureDial;
+pub use dial::{SecureDial, certificate_host, dial, socket_path, socket_url};
 pub use error::{HandshakeError, TlsError};
 pub use expiry::warn_before_expiry;
 pub use incomplete::Incomplete;

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_resilience::Backoff;
-use quorate_tls::{Connector, HTTP_2, SecureDial};
+use quorate_tls::{Connector, HTTP_2, SecureDial, socket_path};
 use quorate_types::Rng;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -106,12 +106,15 @@ fn channels(config: &Config) -> Result<Vec<Channel>, Error> {
     if !endpoints.iter().any(is_secure) {
         return Ok(endpoints.iter().map(Endpoint::connect_lazy).collect());
     }
-    let dial = SecureDial(Connector::new(&config.tls.clone().unwrap_or_default(), HTTP_2)?);
-    let open = |endpoint: &Endpoint| match is_secure(endpoint) {
-        true => endpoint.connect_with_connector_lazy(dial.clone()),
-        false => endpoint.connect_lazy(),
+    let connector = Connector::new(&config.tls.clone().unwrap_or_default(), HTTP_2)?;
+    let open = |(endpoint, text): (&Endpoint, &String)| {
+        if !is_secure(endpoint) {
+            return endpoint.connect_lazy();
+        }
+        let socket = socket_path(text).map(|_| text.clone());
+        endpoint.connect_with_connector_lazy(SecureDial { connector: connector.clone(), socket })
     };
-    Ok(endpoints.iter().map(open).collect())
+    Ok(endpoints.iter().zip(&config.endpoints).map(open).collect())
 }
 
 impl Core {

@@ -33,7 +33,7 @@ impl std::fmt::Debug for User {
 /// Change the public fields before [`crate::Client::connect`].
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// `host:port`, `http://host:port` or `https://host:port` each; at least one.
+    /// `host:port`, `http://host:port`, `https://host:port`, `unix://path` or `unixs://path` each; at least one.
     pub endpoints: Vec<String>,
     pub routing: Routing,
     /// The time limit for a call, including retries.
@@ -81,6 +81,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Parses an endpoint. `scheme` is for those without one.
 pub(crate) fn endpoint(text: &str, scheme: &str, connect_timeout: Duration) -> Result<Endpoint, Error> {
     let bad = || Error::BadEndpoint { endpoint: text.to_owned() };
+    // A channel opens a Unix socket by itself only without TLS.
+    let text = quorate_tls::socket_url(text).filter(|url| url.starts_with("https")).unwrap_or(text);
     let uri = if text.contains("://") { text.to_owned() } else { format!("{scheme}://{text}") };
     let endpoint = Endpoint::from_shared(uri).map_err(|_| bad())?;
     let is_known = matches!(endpoint.uri().scheme_str(), Some("http" | "https"));

@@ -71,10 +71,10 @@ pub fn peer_url(text: &str) -> Result<String, &'static str> {
     if is_url { Ok(text.to_owned()) } else { Err("use a URL such as http://10.0.0.4:2380") }
 }
 
-/// The address of a server that a command reaches only over TCP.
-pub fn tcp_address(text: &str) -> Result<String, &'static str> {
-    match text.contains("://") {
-        true => Err("use HOST:PORT without a scheme: this command needs TCP, and uses TLS with --cacert"),
+/// The address of a port for Redis clients.
+pub fn redis_address(text: &str) -> Result<String, &'static str> {
+    match text.contains("://") && quorate_tls::unix_path(text).is_none() {
+        true => Err("use HOST:PORT, which has TLS with --cacert, or unix://PATH"),
         false => Ok(text.to_owned()),
     }
 }
@@ -193,9 +193,9 @@ mod tests {
     }
 
     #[test]
-    fn a_url_is_no_tcp_address() {
-        assert_eq!(super::tcp_address("[::1]:6379").as_deref(), Ok("[::1]:6379"));
-        assert!(["unix://a", "rediss://a:1"].iter().all(|text| super::tcp_address(text).is_err()));
+    fn a_url_is_no_redis_address() {
+        assert_eq!(super::redis_address("[::1]:6379").as_deref(), Ok("[::1]:6379"));
+        assert!(["unixs://a", "rediss://a:1"].iter().all(|text| super::redis_address(text).is_err()));
     }
 
     #[test]

@@ -168,9 +168,7 @@ pub fn login(user: &str, password: Option<&str>) -> Result<User, Failure> {
 /// The URL of a path at an endpoint. Without a scheme, the endpoint uses HTTPS if there are TLS options. The URL
 /// for a Unix socket needs a client from `HttpClient::for_endpoint`.
 pub fn url(endpoint: &str, path: &str, has_tls: bool) -> String {
-    if quorate_tls::unix_path(endpoint).is_some() {
-        return format!("http://localhost{path}");
-    }
+    let endpoint = quorate_tls::socket_url(endpoint).unwrap_or(endpoint);
     let scheme = match endpoint.contains("://") {
         true => "",
         false if has_tls => "https://",

@@ -5,6 +5,7 @@ use crate::connected::Connected;
 use crate::port::Port;
 use bytes::Bytes;
 use quorate_resp::Protocol;
+use quorate_tls::ClientAddress;
 use quorate_types::GroupId;
 use std::sync::Arc;
 
@@ -143,7 +144,10 @@ impl ConnectionState {
 
     /// Whether the client treats the nodes as a Redis Cluster, in which each primary has only its own data.
     pub(crate) fn is_cluster_client(&self) -> bool {
-        self.port.config.redirects && !self.is_forwarded
+        // The client of a Unix socket may reach no other node.
+        self.port.config.redirects
+            && !self.is_forwarded
+            && matches!(self.connected().address, ClientAddress::Tcp(_))
     }
 
     /// Resets the connection to its initial state.

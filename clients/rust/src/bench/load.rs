@@ -145,7 +145,7 @@ async fn connect(run: &Arc<Run>, thread: usize) -> Result<Vec<Rc<Lane>>, BenchEr
     let mut lanes = Vec::new();
     for number in (thread..run.options.connections).step_by(run.options.threads) {
         let lane = Lane::new(run.targets.to_vec(), number);
-        let address = lane.target().address;
+        let address = lane.target().address.clone();
         lane.connect().await.map_err(|source| BenchError::Unreachable { address, source })?;
         lanes.push(Rc::new(lane));
     }

@@ -21,7 +21,6 @@ mod target;
 mod wire;
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use quorate_tls::TlsOptions;
@@ -163,7 +162,7 @@ pub enum BenchError {
     Tls(#[from] quorate_tls::TlsError),
     #[error("cannot connect to {address}")]
     Unreachable {
-        address: SocketAddr,
+        address: String,
         #[source]
         source: io::Error,
     },

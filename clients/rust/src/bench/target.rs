@@ -1,20 +1,25 @@
 //! The addresses of the servers.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 
-use quorate_tls::{Connector, HTTP_2};
+use quorate_tls::{Connector, HTTP_2, certificate_host, socket_path};
 
 use super::{BenchError, Options};
 
 /// One server.
 #[derive(Clone, Debug)]
 pub(super) struct Target {
-    pub(super) address: SocketAddr,
+    /// An IP address with its port, or the URL of a Unix socket.
+    pub(super) address: String,
     /// With TLS: the expected name in the certificate, and the connector.
     pub(super) secure: Option<(String, Connector)>,
 }
 
 impl Target {
+    pub(super) fn authority(&self) -> &str {
+        if socket_path(&self.address).is_some() { "localhost" } else { &self.address }
+    }
+
     pub(super) fn scheme(&self) -> &'static str {
         if self.secure.is_some() { "https" } else { "http" }
     }
@@ -32,19 +37,21 @@ pub(super) fn resolve(options: &Options) -> Result<Vec<Target>, BenchError> {
         let (is_secure, text) = match endpoint.split_once("://") {
             Some(("https", text)) => (true, text),
             Some(("http", text)) => (false, text),
+            Some((scheme @ ("unix" | "unixs"), _)) => (scheme == "unixs", endpoint.as_str()),
             Some(_) => return Err(bad()),
             None => (options.tls.is_some(), endpoint.as_str()),
         };
-        let address =
-            text.to_socket_addrs().ok().and_then(|mut addresses| addresses.next()).ok_or_else(bad)?;
+        let address = match socket_path(text) {
+            Some(_) => text.to_owned(),
+            None => text.to_socket_addrs().ok().and_then(|mut all| all.next()).ok_or_else(bad)?.to_string(),
+        };
         let mut secure = None;
         if is_secure {
             let connector = match &connector {
                 Some(connector) => connector,
                 None => connector.insert(Connector::new(&options.tls.clone().unwrap_or_default(), HTTP_2)?),
             };
-            let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
-            secure = Some((host.to_owned(), connector.clone()));
+            secure = Some((certificate_host(text).to_owned(), connector.clone()));
         }
         targets.push(Target { address, secure });
     }

@@ -20,7 +20,6 @@ use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue, Request};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 use super::target::Target;
 
@@ -60,8 +59,7 @@ pub(super) async fn connect(target: &Target) -> io::Result<SendRequest<Bytes>> {
 }
 
 async fn connect_once(target: &Target) -> io::Result<SendRequest<Bytes>> {
-    let stream = TcpStream::connect(target.address).await?;
-    stream.set_nodelay(true)?;
+    let stream = quorate_tls::dial(&target.address).await?;
     match &target.secure {
         None => handshake(stream).await,
         Some((host, connector)) => {
@@ -92,7 +90,7 @@ pub(super) fn method(
     target: &Target,
     headers: &[(&'static str, Option<HeaderValue>)],
 ) -> Request<()> {
-    let mut request = Request::post(format!("{}://{}{path}", target.scheme(), target.address))
+    let mut request = Request::post(format!("{}://{}{path}", target.scheme(), target.authority()))
         .version(http::Version::HTTP_2)
         .header("content-type", "application/grpc")
         .header("te", "trailers");

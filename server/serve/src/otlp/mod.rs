@@ -60,7 +60,10 @@ pub fn export(
 ) -> Result<JoinHandle<()>, ExportError> {
     let endpoint = endpoint(&options.endpoint)?;
     let channel = if endpoint.uri().scheme_str() == Some(SECURE) {
-        endpoint.connect_with_connector_lazy(SecureDial(Connector::new(&options.tls, HTTP_2)?))
+        endpoint.connect_with_connector_lazy(SecureDial {
+            connector: Connector::new(&options.tls, HTTP_2)?,
+            socket: None,
+        })
     } else {
         endpoint.connect_lazy()
     };

@@ -6,7 +6,7 @@ use crate::load::pages::Files;
 use crate::load::redis_port::RedisPort;
 use crate::load::{failed, now, redis};
 use quorate_backup::DumpReader;
-use quorate_command::args::tcp_address;
+use quorate_command::args::redis_address;
 use quorate_command::connection::block_on;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
@@ -18,7 +18,9 @@ pub(super) fn import(command: &Command, paths: &[PathBuf]) -> Result<(), Failure
     let addresses =
         if command.to.is_empty() { vec![super::redis::USUAL_ADDRESS.to_owned()] } else { command.to.clone() };
     let to = addresses.join(",");
-    tcp_address(&to).map_err(|advice| Failure::Usage(format!("--to: {advice}")))?;
+    for address in &addresses {
+        redis_address(address).map_err(|advice| Failure::Usage(format!("--to: {advice}")))?;
+    }
     let port = RedisPort::new(addresses, &command.connection, command.options);
     // A wrong address should not wait for a large file.
     block_on(async { port.connect().await.map(drop) })?;

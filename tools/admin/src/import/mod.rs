@@ -14,7 +14,7 @@ mod translate;
 
 use crate::job::interrupted;
 use crate::load::redis_port::LoadOptions;
-use quorate_command::args::tcp_address;
+use quorate_command::args::redis_address;
 use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
 use source::{Kind, Source, SourceTls};
@@ -34,7 +34,8 @@ To move with a short pause: start the command with --follow and wait for \"caugh
 If the source is a node of a Redis Cluster, the command imports from all primaries. A Redis that refuses replicas is scanned, so its writers must be stopped first. With --follow, this command needs memory for all Redis data. The source is never changed.")]
 pub struct Command {
     /// redis://HOST:PORT, valkey://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed;
-    /// rediss://, valkeys:// and etcds:// use TLS. /N after the port selects one database. Or dump files (RDB): for a Redis Cluster, one of each primary
+    /// rediss://, valkeys:// and etcds:// use TLS. /N after the port selects one database. redis+unix://PATH and
+    /// etcd+unix://PATH name a Unix socket. Or dump files (RDB): for a Redis Cluster, one of each primary
     #[arg(value_name = "URL|FILE", required = true)]
     sources: Vec<String>,
     /// Addresses of nodes that get the data, comma-separated [default: the nodes of --endpoints, or this machine]
@@ -130,7 +131,7 @@ impl Args {
             return Err(Failure::Usage("the source is also the destination: use --to".to_owned()));
         }
         for address in addresses.iter().filter(|_| matches!(self.source.kind, Kind::Redis)) {
-            tcp_address(address).map_err(|advice| Failure::Usage(format!("--to: {advice}")))?;
+            redis_address(address).map_err(|advice| Failure::Usage(format!("--to: {advice}")))?;
         }
         Ok(addresses)
     }

@@ -42,12 +42,23 @@ impl FromStr for Source {
     fn from_str(text: &str) -> Result<Source, String> {
         let usage = || "use redis://HOST:PORT or etcd://HOST:PORT".to_owned();
         let (scheme, rest) = text.split_once("://").ok_or_else(usage)?;
-        let known = SCHEMES.into_iter().find(|(name, ..)| *name == scheme);
+        let over_socket =
+            scheme.strip_suffix("+unix").filter(|plain| ["redis", "valkey", "etcd"].contains(plain));
+        let known = SCHEMES.into_iter().find(|(name, ..)| *name == over_socket.unwrap_or(scheme));
         let (_, kind, is_encrypted, port) = known.ok_or_else(usage)?;
         let (user, hosts) = match rest.rsplit_once('@') {
             Some((user, hosts)) => (Some(user_of(user)?), hosts),
             None => (None, rest),
         };
+        if over_socket.is_some() {
+            return Ok(Source {
+                kind,
+                is_encrypted,
+                user,
+                database: None,
+                addresses: vec![format!("unix://{hosts}")],
+            });
+        }
         let (hosts, path) = hosts.split_once('/').unwrap_or((hosts, ""));
         let database = path.parse().ok().filter(|_| kind == Kind::Redis);
         if hosts.is_empty() || database.is_none() && !path.is_empty() {

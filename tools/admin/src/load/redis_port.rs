@@ -209,6 +209,9 @@ impl RedisPort<'_> {
 
 /// `url` with the host of `address`.
 fn at_host_of(address: &str, url: &str) -> Option<String> {
+    if [address, url].into_iter().any(|either| quorate_tls::socket_path(either).is_some()) {
+        return None;
+    }
     Some(format!(
         "{}://{}:{}",
         url.split_once("://")?.0,
