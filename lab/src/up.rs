@@ -43,6 +43,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
   quorate up --lab                  a page where a click cuts a link or stops a node
 
 Ctrl-C stops the cluster. The next `quorate up` resumes it with its data and keyspaces.")]
+#[command(mut_args(add_variable))]
 pub struct Args {
     /// Number of nodes [default: 3, or as many as the data directory has]
     #[arg(long, value_name = "N")]
@@ -91,6 +92,27 @@ pub struct Args {
     log: LogArgs,
     #[command(flatten)]
     traces: TraceArgs,
+}
+
+/// The settings that all nodes share have the variables of `quorate serve`. The other flags describe the cluster.
+fn add_variable(flag: clap::Arg) -> clap::Arg {
+    let of_cluster = [
+        "nodes",
+        "port",
+        "redis-port",
+        "data-dir",
+        "ephemeral",
+        "processes",
+        "config",
+        "regions",
+        "latency",
+        "lab",
+    ];
+    if flag.get_long().is_some_and(|long| of_cluster.contains(&long)) {
+        flag
+    } else {
+        quorate_serve::variables::add(flag)
+    }
 }
 
 fn region_name(text: &str) -> Result<String, &'static str> {

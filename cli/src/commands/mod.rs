@@ -169,9 +169,22 @@ mod tests {
         for flag in serve.get_arguments().filter(|flag| !flag.is_hide_set()) {
             let variable = flag.get_env().and_then(|name| name.to_str()).expect("a variable");
             assert!(flag.is_hide_env_values_set() && !variables::is_from_kubernetes(variable), "{variable}");
-            let readers = program.get_subcommands().filter(|command| variables::reads(command, variable));
+            let readers = program
+                .get_subcommands()
+                .filter(|command| command.get_name() != "up")
+                .filter(|command| variables::reads(command, variable));
             assert!(readers.count() == 1 || variable.starts_with("OTEL_"), "{variable}");
         }
+    }
+
+    #[test]
+    fn up_has_the_variables_of_serve_for_shared_settings() {
+        let program = Cli::command();
+        let [up, serve] = ["up", "serve"].map(|name| program.find_subcommand(name).expect("a command"));
+        for variable in up.get_arguments().filter_map(|flag| flag.get_env()?.to_str()) {
+            assert!(variables::reads(serve, variable), "{variable}");
+        }
+        assert!(variables::reads(up, "QUORATE_REDIS_FOLLOWERS") && !variables::reads(up, "QUORATE_DATA_DIR"));
     }
 
     #[test]

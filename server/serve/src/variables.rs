@@ -1,7 +1,7 @@
 //! The environment variables of `quorate serve`: `--listen-client` is `QUORATE_LISTEN_CLIENT`.
 //!
-//! The names are derived from the flags, so a new flag cannot lack one. Other commands that start nodes do not read
-//! them: `quorate etcd` has etcd's variables, and `quorate up` decides the settings of its nodes.
+//! The names are derived from the flags, so a new flag cannot lack one. `quorate up` reads those of the flags that
+//! it passes on to all its nodes. `quorate etcd` has etcd's variables.
 
 use clap::builder::BoolishValueParser;
 use clap::{Arg, Command};
