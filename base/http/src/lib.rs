@@ -38,4 +38,6 @@ pub use routes::{
 };
 pub use server::{IDLE_TIMEOUT, serve};
 pub use signature::{InvalidSigningKey, Signer};
-pub use web_page::{host_name, is_for_monitoring, is_from_own_page, is_from_web_page, may_be_rebound};
+pub use web_page::{
+    host_name, is_for_monitoring, is_from_own_page, is_from_web_page, is_same_origin, may_be_rebound,
+};

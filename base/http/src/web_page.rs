@@ -27,11 +27,15 @@ pub fn may_be_rebound<B>(client: IpAddr, request: &Request<B>) -> bool {
 /// Whether a page of this server has sent the request. Without TLS, the page must have used an address or `localhost`:
 /// the owner of any other name could first send a page, and then let the name point to this server.
 pub fn is_from_own_page<B>(has_tls: bool, request: &Request<B>) -> bool {
+    is_same_origin(has_tls, request) && (has_tls || is_local(host_name(request)))
+}
+
+/// Whether the request comes from a page with the scheme, the host and the port that it is sent to.
+#[must_use]
+pub fn is_same_origin<B>(has_tls: bool, request: &Request<B>) -> bool {
     let origin = request.headers().get(header::ORIGIN).and_then(|origin| origin.to_str().ok());
-    let host = host(request);
     let scheme = if has_tls { "https://" } else { "http://" };
-    let is_same = origin.and_then(|origin| origin.strip_prefix(scheme)) == Some(host);
-    is_same && (has_tls || is_local(without_port(host)))
+    origin.and_then(|origin| origin.strip_prefix(scheme)) == Some(host(request))
 }
 
 /// Whether the page at `path` has metrics or the result of a health check, but no stored data.

@@ -6,7 +6,8 @@
 
 use http::{HeaderMap, HeaderValue, Request, header};
 use quorate_front_end::options::ServerOptions;
-use quorate_http::{ErrorCode, host_name, is_from_own_page, may_be_rebound};
+use quorate_front_end::server::Server;
+use quorate_http::{ErrorCode, host_name, is_from_own_page, is_same_origin, may_be_rebound};
 use std::net::IpAddr;
 
 const ALL: &str = "*";
@@ -14,7 +15,7 @@ const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, 
 const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, authorization");
 
 /// Rejects a request with a host name that does not belong to this node, or from a page that may not use it. `client`
-/// is the address of the client.
+/// is the address of the client. `is_advertised` says whether the node has a host name in its own URLs.
 ///
 /// # Errors
 /// The code and the text for the client.
@@ -22,11 +23,15 @@ pub(super) fn check<B>(
     options: &ServerOptions,
     client: IpAddr,
     request: &Request<B>,
+    is_advertised: impl Fn(&str) -> bool,
 ) -> Result<(), (ErrorCode, String)> {
     let host = host_name(request);
+    // No stranger can send a page under a name that the operator has given to this node.
+    let is_named =
+        || options.host_whitelist.iter().flatten().any(|listed| listed == host) || is_advertised(host);
     let is_own = match &options.host_whitelist {
         Some(listed) => holds(listed, host),
-        None => !may_be_rebound(client, request),
+        None => !may_be_rebound(client, request) || is_named(),
     };
     if options.tls.is_none() && !is_own {
         let text = format!(
@@ -38,11 +43,20 @@ pub(super) fn check<B>(
     if request.headers().contains_key(header::ORIGIN)
         && allowed_origin(options, request.headers()).is_none()
         && !is_from_own_page(options.tls.is_some(), request)
+        && !(is_same_origin(options.tls.is_some(), request) && is_named())
     {
-        let text = "web pages may not use this node: add the page's origin to --cors";
+        let text = "web pages may not use this node: add the page's origin to --cors, or if it is this node, its host to --host-whitelist";
         return Err((ErrorCode::WebPageRefused, text.to_owned()));
     }
     Ok(())
+}
+
+/// Whether the node announces this host to its clients or its peers.
+pub(super) fn is_advertised(server: &Server, host: &str) -> bool {
+    let metadata = server.handle.metadata();
+    let Some(me) = metadata.present.get(&server.handle.node_id()) else { return false };
+    let mut urls = me.client_urls.iter().chain(&me.peer_urls).filter_map(|url| url.parse::<http::Uri>().ok());
+    urls.any(|url| url.host().is_some_and(|name| name.eq_ignore_ascii_case(host)))
 }
 
 /// The origin that may read the response, if any.
@@ -84,7 +98,7 @@ mod tests {
         let check = |list: Option<&[&str]>, client: &str, host: &str, expect: bool| {
             let request = Request::get("/v1/status").header("host", host).body(()).expect("a request");
             let client = client.parse().expect("an address");
-            let checked = super::check(&options(None, list), client, &request);
+            let checked = super::check(&options(None, list), client, &request, |_| false);
             assert_eq!(checked.is_ok(), expect, "{list:?} {client} {host}");
         };
         check(Some(&["*"]), "::1", "any:1", true);
@@ -94,7 +108,7 @@ mod tests {
         check(Some(&["a"]), "::1", "", false);
         check(None, "10.0.0.1", "any:1", true);
         let health = Request::get("/health").header("host", "any:1").body(()).expect("a request");
-        assert!(super::check(&options(None, None), [127, 0, 0, 1].into(), &health).is_ok());
+        assert!(super::check(&options(None, None), [127, 0, 0, 1].into(), &health, |_| false).is_ok());
         for client in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
             check(None, client, "any:1", false);
             for host in ["localhost:1", "LOCALHOST", "127.0.0.1:2379", "[::1]:2379", "10.0.0.1", ""] {
@@ -112,7 +126,7 @@ mod tests {
             let allowed = allowed_origin(&options, request.headers());
             let allowed = allowed.as_ref().map(|value| value.to_str().expect("text"));
             request.headers_mut().insert("host", "10.0.0.9:2379".parse().expect("a value"));
-            let checked = super::check(&options, [10, 0, 0, 1].into(), &request);
+            let checked = super::check(&options, [10, 0, 0, 1].into(), &request, |_| false);
             assert_eq!(checked.map(|()| allowed).map_err(|_| ()), expect, "{list:?} {origin:?}");
         };
         check(None, None, Ok(None));
@@ -126,5 +140,25 @@ mod tests {
         check(Some(&["http://a"]), Some("http://a"), Ok(Some("http://a")));
         check(Some(&["http://a"]), Some("http://b"), Err(()));
         check(Some(&["http://a"]), None, Ok(None));
+    }
+
+    #[test]
+    fn a_page_of_the_node_may_have_a_name_that_the_operator_has_chosen() {
+        let is_allowed = |list: Option<&[&str]>, host: &str, origin: &str| {
+            let request = Request::post("/v3/kv/put").header("host", host).header("origin", origin).body(());
+            super::check(&options(None, list), [10, 0, 0, 1].into(), &request.expect("a request"), |host| {
+                host == "db"
+            })
+            .is_ok()
+        };
+        assert!(
+            is_allowed(None, "db:1", "http://db:1")
+                && is_allowed(Some(&["alias"]), "alias:1", "http://alias:1")
+        );
+        assert!(!is_allowed(None, "db:1", "http://db:2") && !is_allowed(None, "db:1", "http://other:1"));
+        assert!(
+            !is_allowed(None, "other:1", "http://other:1")
+                && !is_allowed(Some(&["*"]), "other:1", "http://other:1")
+        );
     }
 }

@@ -39,7 +39,8 @@ static ROUTER: LazyLock<axum::Router> = LazyLock::new(routes::router);
 /// Handles a request that is not gRPC.
 pub(crate) async fn respond(server: Arc<Server>, request: Request<ClientBody>) -> Response<Body> {
     let request = RequestBody::of(request);
-    if let Err((code, refusal)) = access::check(&server.options, server.address, &request) {
+    let is_advertised = |host: &str| access::is_advertised(&server, host);
+    if let Err((code, refusal)) = access::check(&server.options, server.address, &request, is_advertised) {
         return whole(json_error(code, &refusal), request.method() == Method::HEAD);
     }
     if !server.options.port.shows(request.uri().path()) {
