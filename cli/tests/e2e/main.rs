@@ -13,6 +13,7 @@ mod backups;
 mod caches;
 mod check;
 mod cluster;
+mod combinations;
 mod command_line;
 mod consumers;
 mod crashes;

@@ -1,5 +1,6 @@
 //! Clients of Unix sockets, and the files of these sockets.
 
+use crate::cluster::{Cluster, steady};
 use crate::etcdctl::Etcdctl;
 use crate::process::{Process, free_address, quorate, run, take_turn};
 use std::fs;
@@ -80,4 +81,58 @@ fn etcds_command_line_has_sockets_and_ignores_the_variables_of_serve() {
     let mut node = Process::start(&mut command, &dir.path().join("log"));
     node.wait_for("ready: ");
     assert!(run(&["kv", "put", "a", "1", "--endpoints", &url]).status.success());
+}
+
+#[test]
+fn all_commands_use_sockets_with_tls() {
+    let _turn = take_turn();
+    let dir = tempfile::tempdir().unwrap();
+    let source = dir.path().join("source.sock");
+    let Some(redis) = quorate_redis_oracle::Server::start_with(&["--unixsocket", source.to_str().unwrap()])
+    else {
+        return;
+    };
+    assert_eq!(redis.all_for(b"SET color red\r\nQUIT\r\n"), b"+OK\r\n+OK\r\n");
+    let in_dir = |line: &str| {
+        let mut command = quorate();
+        command.current_dir(&dir).args(line.split(' '));
+        command
+    };
+    assert!(in_dir("init localhost --dir tls").output().unwrap().status.success());
+    let mut serve = in_dir("serve --listen-client unixs://etcd.sock --listen-redis unix://redis.sock");
+    serve.args(["--cert-file", "tls/n1/node.pem", "--key-file", "tls/n1/node-key.pem"]);
+    let mut node = Process::start(&mut serve, &dir.path().join("log"));
+    node.wait_for("ready: ");
+    for (line, expect) in [
+        ("kv put a 1", ""),
+        ("keyspace list", "redis"),
+        ("bench put --duration 100ms", ""),
+        ("import redis+unix://source.sock --to unix://redis.sock", "done"),
+        ("kv get color --keyspace redis", "red"),
+    ] {
+        let output =
+            in_dir(&format!("{line} --endpoints unixs://etcd.sock --cacert tls/ca.pem")).output().unwrap();
+        assert!(
+            output.status.success() && String::from_utf8_lossy(&output.stdout).contains(expect),
+            "{line}: {output:?}"
+        );
+    }
+    assert!(
+        !in_dir("kv get a --endpoints unixs://etcd.sock --timeout 1s").output().unwrap().status.success()
+    );
+}
+
+#[test]
+fn clients_of_a_socket_get_no_redirects() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::prepare(&steady().nodes(2).flags(&["--redis-followers", "redirect"]));
+    for node in cluster.iter_mut() {
+        node.addresses.redis += &format!(",unix://{}/{}", dir.path().display(), node.name);
+    }
+    cluster.start_all();
+    for node in cluster.iter() {
+        let mut socket = UnixStream::connect(dir.path().join(&node.name)).unwrap();
+        socket.write_all(b"SET a 1\r\nQUIT\r\n").unwrap();
+        assert_eq!(std::io::read_to_string(socket).unwrap(), "+OK\r\n+OK\r\n");
+    }
 }

@@ -41,7 +41,13 @@ impl Server {
     /// The same with Valkey, for what only it has.
     #[must_use]
     pub fn valkey() -> Option<Server> {
-        Server::of_package(conda::VALKEY, "valkey-server", &[])
+        Server::valkey_with(&[])
+    }
+
+    /// Starts Valkey with these command-line settings.
+    #[must_use]
+    pub fn valkey_with(settings: &[&str]) -> Option<Server> {
+        Server::of_package(conda::VALKEY, "valkey-server", settings)
     }
 
     fn of_package(package: &str, program: &str, settings: &[&str]) -> Option<Server> {
