@@ -309,6 +309,7 @@ const HUNTS: &[Hunt] = &[
     on_replicas(bugs::ROWS_CLAIMED_BEFORE_STORED, 50),
     on_replicas(bugs::STABLE_WITHOUT_ONE, 6400),
     on_replicas(bugs::TIE_BY_ARRIVAL, 120),
+    on_replicas(bugs::BEST_SCORE_REPLACED, 120),
     on_replicas(bugs::CLEAR_ENDS_NEWER, 20),
     on_replicas(bugs::SHARE_ADDED_TWICE, 20),
     on_replicas(bugs::SHARE_OUTLIVES_SET, 100),

@@ -2,6 +2,7 @@
 
 quorate_types::bugs! {
     EXPIRY_DELETES_UNSEEN, "expiry-deletes-unseen", "A replica that finds a key expired also deletes writes that it has not seen.";
+    BEST_SCORE_REPLACED, "best-score-replaced", "Of two scores that ZADD GT has written, the later one wins.";
     TIE_BY_ARRIVAL, "tie-by-arrival", "Of two writes with one time, the one that arrives last wins.";
     CLEAR_ENDS_NEWER, "clear-ends-newer", "Deleting a key deletes what was written to it later, too.";
     SHARE_ADDED_TWICE, "share-added-twice", "A replica's share of a counter is added to what was known of it.";

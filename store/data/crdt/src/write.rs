@@ -12,7 +12,7 @@ use quorate_redis_data::{
     Change, Command, Dataset, Effect, Expiry, UnixMs, hyper_log_log_of, parse_score, value,
 };
 use quorate_resp::{Reply, parse_integer};
-use quorate_types::Bytes;
+use quorate_types::{Bytes, bug};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One step of a command. It has no stamp yet.
@@ -344,9 +344,15 @@ impl Writer<'_> {
         let wanted = [("incr", Combine::Sum), ("gt", Combine::Max), ("lt", Combine::Min)]
             .into_iter()
             .find(|(name, _)| has(name));
-        let pairs = arguments[options.count()..].chunks_exact(2);
+        let pairs = arguments[options.clone().count()..].chunks_exact(2);
         let pairs = pairs.map(|pair| (&pair[1][..], score(&pair[0])));
         let (key, combine) = self.sorted_set(key);
+        bug!(
+            BEST_SCORE_REPLACED,
+            if has("gt") {
+                return self.put(&key, Kind::SortedSet, pairs);
+            }
+        );
         let Some(combine) = combine.or(wanted.map(|(_, combine)| combine)) else {
             return self.put(&key, Kind::SortedSet, pairs);
         };

@@ -85,6 +85,7 @@ pub struct AuditRecord {
 }
 
 /// The files of a node.
+#[derive(Debug)]
 pub struct AuditLog {
     node: String,
     /// `None`: nothing is recorded.
@@ -94,7 +95,7 @@ pub struct AuditLog {
     files: [Mutex<BTreeMap<Option<String>, OpenFile>>; AuditKind::ALL.len()],
 }
 
-#[derive(Default)]
+#[derive(Default, Debug)]
 struct OpenFile {
     /// The name of the file, without its extension.
     stem: String,

@@ -204,19 +204,22 @@ fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
     }
 }
 
-/// A write beside a register, which renews a short time to live. The replicas must converge on its key.
+/// A write beside a register, which renews a time to live. The replicas must converge on its key. Every second key
+/// outlives the run, so it must also keep all acknowledged writes.
 fn merges(key: u64, value: u64) -> Vec<Command> {
     let kind = value % 5;
+    let is_lasting = key % 2 == 1;
     let key = format!("{{{}}}/{kind}", register(key));
     let number = (value % 13).to_string();
     let write = match kind {
         0 => parse(&["SADD", &key, &number]),
         1 => parse(&["HINCRBY", &key, "items", &number]),
-        2 => parse(&["SETBIT", &key, &number, &(value % 2).to_string()]),
+        2 => parse(&["SETBIT", &key, &number, if is_lasting || value % 2 == 1 { "1" } else { "0" }]),
         3 => parse(&["ZADD", &key, "GT", &number, "best"]),
         _ => parse(&["PFADD", &key, &number]),
     };
-    vec![write, parse(&["PEXPIRE", &key, "200"])]
+    let renewal = if is_lasting { ["EXPIRE", &key, "999999999"] } else { ["PEXPIRE", &key, "200"] };
+    vec![write, parse(&renewal)]
 }
 
 /// A command for each key, if the call only reads several keys.

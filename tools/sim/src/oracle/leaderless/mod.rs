@@ -5,8 +5,10 @@
 //! | `updates` | causality, convergence, disk durability |
 //! | `requests` | durability, fresh reads, sessions, availability, no late writes |
 //! | `counters` | no increment is lost or counted twice |
+//! | `merges` | no write to a value that only grows is lost |
 
 mod counters;
+mod merges;
 mod requests;
 mod updates;
 
@@ -16,6 +18,7 @@ use super::declared::Declared;
 use crate::client::RequestId;
 use crate::violation::Violation;
 use counters::Counters;
+use merges::Merges;
 use quorate_consensus::raft::LogWrite;
 use quorate_leaderless::Placement;
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Durability, Keyspace, Level};
@@ -68,6 +71,7 @@ pub struct LeaderlessOracle {
     updates: Updates,
     requests: Requests,
     counters: Counters,
+    merges: Merges,
     deadlines: Deadlines,
     clocks_are_true: bool,
     violation: Option<Violation>,
@@ -83,6 +87,7 @@ impl LeaderlessOracle {
             updates: Updates::new(shard, keyspace.level),
             requests: Requests::new(declared, nodes),
             counters: Counters::default(),
+            merges: Merges::default(),
             deadlines: Deadlines::default(),
             clocks_are_true,
             violation: None,
@@ -206,6 +211,9 @@ impl LeaderlessOracle {
             open.find_executor(responder, response, &this.updates);
             responder.into_iter().for_each(|responder| this.requests.on_responder(&mut open, responder));
             this.counters.on_response(&open, response);
+            if let Ok(response) = response {
+                this.merges.on_response(&open, response);
+            }
             this.requests.on_response(now, &open, response, &this.updates, &keeping)
         });
     }
@@ -228,6 +236,7 @@ impl LeaderlessOracle {
             let may_lose = this.requests.was_in_memory() || !is_whole;
             for (node, replica) in &keeping {
                 this.counters.check_end(*node, replica, may_lose)?;
+                this.merges.check_end(*node, replica)?;
             }
             this.deadlines.check_all(now, &healed)
         });
