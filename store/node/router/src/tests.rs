@@ -533,6 +533,18 @@ fn a_script_without_declared_keys_moves_to_their_shard_once() {
 }
 
 #[test]
+fn entries_of_several_streams_are_put_back_into_their_shards() {
+    let command = commands("xreadgroup group g c block 0 streams bar foo > >").remove(0);
+    let reply =
+        Reply::Table(["bar", "foo"].map(|key| (text(key), Reply::Array(vec![texts(&["1-1"])]))).to_vec());
+    let mut test =
+        Test::with(SHARDED, Session::default(), Input::Execute(Request::Requeue { command, reply }));
+    test.round(&["2 Requeue"], [replies([Reply::Integer(1)])])
+        .round(&["1 Requeue"], [replies([Reply::Integer(1)])]);
+    assert!(test.router.is_idle());
+}
+
+#[test]
 fn an_element_is_put_back_if_its_client_has_disconnected() {
     let mut test = Test::pipeline(SHARDED, "blpop foo 0");
     let element = || replies([texts(&["foo", "x"])]);
