@@ -114,7 +114,8 @@ fn redis_data_comes_and_goes_by_files() {
     send_request(&mut ours_live, "LB.CREATE game MERGE max");
     send_request(&mut ours_live, "LB.ADD game 5 ann 7 bob");
     let rank = send_request(&mut ours_live, "LB.RANK game ann");
-    assert!(run(&save).status.success());
+    assert!(said(&run(&save)).contains("use --yes"));
+    assert!(run(&[&save[..], &["--yes"]].concat()).status.success());
     let loaded = run(&["import", &ours, "--to", &redis_clients, "--replace", "--yes"]);
     assert!(loaded.status.success(), "{}", said(&loaded));
     assert_eq!(send_request(&mut ours_live, "LB.RANK game ann"), rank);
@@ -156,7 +157,7 @@ fn a_backup_of_many_shards_shows_one_moment_while_clients_write() {
     let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
     for _ in 0..3 {
         let saved = std::thread::scope(|scope| {
-            let save = ["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"];
+            let save = ["snapshot", "save", &file, "--yes", "--endpoints", &clients, "--keyspace", "carts"];
             let saving = scope.spawn(move || run(&save));
             while !saving.is_finished() {
                 let Reply::Integer(count) = send_request(&mut old, "INCR first") else {

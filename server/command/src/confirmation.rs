@@ -4,6 +4,7 @@
 
 use crate::failure::Failure;
 use std::io::{IsTerminal, stdin};
+use std::path::Path;
 
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub struct Confirmation {
@@ -19,6 +20,19 @@ impl Confirmation {
     /// Unless the answer is yes. The caller must not have changed anything yet.
     pub fn ask(self, effect: &str) -> Result<(), Failure> {
         self.expect(effect, "Continue? [y/N]", &["y", "Y", "yes"])
+    }
+
+    /// Asks before a command replaces the file at `path`, unless it has no content.
+    ///
+    /// # Errors
+    /// As [`Confirmation::ask`].
+    pub fn ask_to_replace(self, path: &Path) -> Result<(), Failure> {
+        match path.metadata() {
+            Ok(file) if file.is_file() && file.len() > 0 => {
+                self.ask(&format!("This replaces {}, which has {} bytes.", path.display(), file.len()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The same for a large loss: the answer is `word`, which nobody types by habit.

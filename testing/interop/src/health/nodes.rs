@@ -322,7 +322,9 @@ impl Nodes {
 
     pub fn back_up(&self) -> Outcome {
         let mut command = Command::new(&self.binary);
-        run(command.args(["snapshot", "save", "--endpoints", &endpoint(0)]).arg(self.dir.join("backup")))?;
+        run(command
+            .args(["snapshot", "save", "--yes", "--endpoints", &endpoint(0)])
+            .arg(self.dir.join("backup")))?;
         fs::remove_file(self.dir.join("backup"))
             .map_err(|source| format!("cannot delete the backup: {source}"))
     }

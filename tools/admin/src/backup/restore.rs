@@ -140,8 +140,8 @@ impl Args {
 
     /// Checks the destination before anything is read. Returns the keyspace that is restored in place.
     fn find_present(&self, context: &Context) -> Result<Option<Keyspace>, Failure> {
-        if self.to_file.is_some() {
-            return Ok(None);
+        if let Some(file) = &self.to_file {
+            return self.confirmation.ask_to_replace(file).map(|()| None);
         }
         let name = self.new_name.as_ref().unwrap_or(&self.keyspace);
         let list = context.runtime.block_on(context.api.list())?;

@@ -6,6 +6,7 @@ use crate::load::dumps;
 use crate::survey::keyspaces;
 use quorate_backup::SUM_LEN_BYTES;
 use quorate_client::{Client, SnapshotOptions};
+use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::{InKeyspace, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_columns, print_json, progress_line};
@@ -33,7 +34,7 @@ use tempfile::{Builder, NamedTempFile};
 
 A backup contains one keyspace. With --all, the command creates a directory with a backup of each keyspace and their declarations. The file has etcd's snapshot format, so etcd's tools can check and restore it. This command can also save a backup from etcd. The backup contains keys, revisions that are not compacted, leases, users and roles, but no members. For a keyspace with Redis data, the file is a Redis dump file (RDB). An incomplete file or directory never gets the name FILE. If some shards are unavailable, the command saves the others to FILE.partial, with the replicas that this node has of them. It names what may be missing, and exits with 1.")]
 pub(crate) struct Args {
-    /// The file to write; an existing file is replaced. With --all, the directory to create
+    /// The file to write. With --all, the directory to create
     file: PathBuf,
     /// Save all keyspaces, each at a moment of its own
     #[arg(long, conflicts_with = "keyspace")]
@@ -47,6 +48,8 @@ pub(crate) struct Args {
     /// Print JSON
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     #[command(flatten)]
     connection: InKeyspace,
 }
@@ -81,6 +84,7 @@ impl Gaps {
 
 impl Args {
     pub(super) fn run(&self) -> Result<(), Failure> {
+        self.confirmation.ask_to_replace(&self.file)?;
         let (saved, others) = block_on(async {
             let mut stop = StopSignals::listen()?;
             let save = async {
