@@ -29,6 +29,8 @@ fn a_cluster_with_users_requires_a_login() {
     let mut redis = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
     let reply = redis.send_request(&["DBSIZE".into()]);
     assert!(matches!(&reply, Reply::Error(text) if text.starts_with(b"NOAUTH")), "{reply:?}");
+    cluster.run("user disable --yes");
+    assert_eq!(plain_read(&cluster[0]), Some(0));
 }
 
 #[test]

@@ -67,6 +67,7 @@ macro_rules! auth_calls {
 auth_calls! {
     /// Enables access control. The user `root` must have the role `root`.
     write_once auth_enable(AuthEnableRequest) -> AuthEnableResponse;
+    write_once auth_disable(AuthDisableRequest) -> AuthDisableResponse;
     /// Adds a user without roles. Its password counts once access control is enabled.
     write_once user_add(AuthUserAddRequest) -> AuthUserAddResponse;
     /// Deletes a user.

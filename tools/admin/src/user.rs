@@ -82,6 +82,12 @@ enum Command {
     /// Enable access control. The user root must have the role root
     #[command(after_help = "Example:\n  quorate user enable")]
     Enable,
+    /// Disable access control. Users and roles stay
+    #[command(after_help = "Example:\n  quorate user disable")]
+    Disable {
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Delete a user
     #[command(after_help = "Example:\n  quorate user delete ann")]
     Delete {
@@ -119,13 +125,10 @@ impl Args {
             let client = self.connection.client()?;
             let (name, password) = match self.command {
                 Command::List => return list(&client, self.json).await,
-                Command::Enable => {
-                    client.auth_enable(pb::AuthEnableRequest {}).await?;
-                    println!(
-                        "{}",
-                        if self.json { r#"{"enabled":true}"# } else { "access control is enabled" }
-                    );
-                    return Ok(());
+                Command::Enable => return set_enabled(&client, true, self.json).await,
+                Command::Disable { confirmation } => {
+                    confirmation.ask("Every client can then read and change all data. Clients with a home use the default keyspaces instead.")?;
+                    return set_enabled(&client, false, self.json).await;
                 }
                 Command::Delete { name, confirmation } => {
                     let roles = cell(&describe(&client, name.clone()).await?["roles"]);
@@ -310,5 +313,19 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
     print_columns(
         &[["NAME", "HOMES", "ROLES"].map(str::to_owned)].into_iter().chain(rows).collect::<Vec<_>>(),
     );
+    Ok(())
+}
+
+async fn set_enabled(client: &Client, is_enabled: bool, json: bool) -> Result<(), Failure> {
+    if is_enabled {
+        client.auth_enable(pb::AuthEnableRequest {}).await?;
+    } else {
+        client.auth_disable(pb::AuthDisableRequest {}).await?;
+    }
+    if json {
+        println!("{}", json!({ "enabled": is_enabled }));
+    } else {
+        println!("access control is {}", if is_enabled { "enabled" } else { "disabled" });
+    }
     Ok(())
 }
