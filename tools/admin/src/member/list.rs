@@ -42,14 +42,14 @@ pub(super) fn print(members: &[pb::Member], json: bool) -> Result<(), Failure> {
         };
         let peers = member.peer_ur_ls.join(",");
         let clients = member.client_ur_ls.join(",");
-        println!("{:016x}  {:<10}  {status:<9}  {peers:<28}  {clients}", member.id, member.name);
+        println!("{:<16x}  {:<10}  {status:<9}  {peers:<28}  {clients}", member.id, member.name);
     }
     Ok(())
 }
 
 pub(super) fn as_json(member: &pb::Member) -> Value {
     json!({
-        "id": format!("{:016x}", member.id),
+        "id": format!("{:x}", member.id),
         "name": member.name,
         "peer_urls": member.peer_ur_ls,
         "client_urls": member.client_ur_ls,
