@@ -198,3 +198,14 @@ fn refuse_wrong_destinations(cluster: &Cluster) {
     let no_port = "backup enable s3://bucket/prefix --s3-endpoint http://127.0.0.1:99999";
     check(cluster, "root", no_port, false, "valid URL");
 }
+
+#[test]
+fn the_retention_outlasts_a_backup_that_has_written_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(&crate::cluster::steady().nodes(1));
+    let enable = format!("backup enable {} --no-wait", dir.path().display());
+    cluster.run(&format!("{enable} --keep 90d"));
+    cluster.run("backup disable --yes");
+    let status: Value = serde_json::from_str(&cluster.run(&format!("{enable} --json"))).unwrap();
+    assert_eq!(status["keep_s"], 90 * 86_400);
+}

@@ -19,6 +19,7 @@ use quorate_http::{
     json_response, response,
 };
 use quorate_kv::{Command, Envelope};
+use quorate_membership::{MemberCommand, WriterChange};
 use quorate_types::codec::Codec;
 use quorate_types::{Bytes, Lock};
 use schemars::JsonSchema;
@@ -198,6 +199,9 @@ async fn store(server: &Server, caller: &Caller, settings: Option<Settings>) -> 
     let targets = settings.iter().map(|settings| audit_name(settings.destination.url.as_bytes())).collect();
     let event = caller.principal.audit_event(action);
     let audited = audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { targets, ..event });
+    if let Some(settings) = &settings {
+        remember_times(server, settings).await?;
+    }
     let stored = settings.map(|settings| serde_json::json!(settings).to_string()).unwrap_or_default();
     let default = server.handle.default_keyspace();
     let envelope = Envelope::by_node(Command::BackupSettings(stored.into()));
@@ -205,6 +209,16 @@ async fn store(server: &Server, caller: &Caller, settings: Option<Settings>) -> 
     done.map_err(|failure| json_error(ErrorCode::Interrupted, &failure.to_string()))?;
     audited.end(Some(audit::OK.to_owned()));
     Ok(info(server))
+}
+
+/// Makes these times the defaults of the next `enable`. A writer does that, too, but the backup can be disabled first.
+async fn remember_times(server: &Server, settings: &Settings) -> Result<(), Response> {
+    let interrupted = |reason: String| json_error(ErrorCode::Interrupted, &reason);
+    let token = getrandom::u64().map_err(|error| interrupted(error.to_string()))?;
+    let register = WriterChange::Register { token, keep_s: settings.keep_s, interval_s: settings.interval_s };
+    let done = server.handle.default_keyspace().execute_own(MemberCommand::Backup(register)).await;
+    done.map_err(|failure| interrupted(failure.to_string()))?
+        .map_err(|refusal| interrupted(format!("{refusal:?}")))
 }
 
 fn bucket(server: &Server) -> Result<Arc<Bucket>, Response> {
