@@ -4,6 +4,7 @@ use quorate_sim::Invariant;
 use quorate_sim::bugs;
 use quorate_sim::draw::{FaultClass, Workload};
 use quorate_sim::protocols::{self, Protocol};
+use serde_json::{Value, json};
 use std::io::{self, Write};
 
 /// Prints the names that can be used on the command line, and the guarantees that are checked.
@@ -35,4 +36,22 @@ pub(super) fn print() -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The same as JSON.
+pub(super) fn json() -> Value {
+    let of_protocol = |protocol: Protocol| {
+        let bugs = protocols::Bug::ALL.iter().filter(|bug| bug.concerns(protocol));
+        let bugs: Value = bugs.map(|bug| (bug.name(), bug.about())).collect();
+        (protocol.name(), bugs)
+    };
+    let others = Protocol::ALL.into_iter().filter(|protocol| *protocol != Protocol::Raft);
+    json!({
+        "faults": FaultClass::ALL.iter().map(|class| class.name()).collect::<Value>(),
+        "workloads": Workload::ALL.iter().map(|workload| workload.name()).collect::<Value>(),
+        "scenarios": super::built_in::names().collect::<Value>(),
+        "guarantees": Invariant::ALL.iter().map(|invariant| invariant.guarantee()).collect::<Value>(),
+        "bugs": bugs::all().map(|bug| (bug.name(), bug.about())).collect::<Value>(),
+        "bugs_of_protocols": others.map(of_protocol).collect::<Value>(),
+    })
 }

@@ -12,6 +12,7 @@ mod summary;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use drawn::Drawn;
 use quorate_command::failure::Failure;
+use quorate_command::output::print_json;
 use quorate_sim::Scenario;
 use quorate_sim::lessons::Lesson;
 use std::io::{self, Write};
@@ -24,19 +25,9 @@ use std::time::Duration;
 pub(super) const BAD_INPUT: u8 = 3;
 /// Takes about half a minute.
 const DEFAULT_SEEDS: Range<u64> = 0..200;
-/// A lesson has its own nodes and faults, and only prints text. `Drawn` is the group of all options in that struct.
-const NOT_WITH_LESSON: [&str; 10] = [
-    "Drawn",
-    "duration",
-    "scenario",
-    "json",
-    "html",
-    "save",
-    "stats",
-    "trace",
-    "require_coverage",
-    "compare",
-];
+/// A lesson has its own nodes and faults. `Drawn` is the group of all options in that struct.
+const NOT_WITH_LESSON: [&str; 9] =
+    ["Drawn", "duration", "scenario", "html", "save", "stats", "trace", "require_coverage", "compare"];
 
 /// Simulate a whole cluster under faults, and check its consistency guarantees.
 ///
@@ -113,7 +104,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME", value_parser = lesson(), conflicts_with_all = NOT_WITH_LESSON)]
     lesson: Option<Lesson>,
     /// List all faults, workloads, scenarios, guarantees and bugs
-    #[arg(long, exclusive = true)]
+    #[arg(long, conflicts_with_all = NOT_WITH_LESSON, conflicts_with_all = ["seed", "seeds", "lesson"])]
     list: bool,
 }
 
@@ -147,7 +138,11 @@ impl Args {
 
     fn exit_reason(&self) -> Result<ExitReason, Failure> {
         if self.list {
-            list::print()?;
+            if self.json {
+                print_json(&list::json())?;
+            } else {
+                list::print()?;
+            }
             return Ok(ExitReason::Held);
         }
         if self.compare {
@@ -156,7 +151,11 @@ impl Args {
         }
         if let Some(lesson) = self.lesson {
             let seeds = self.seed.map_or_else(|| self.range(), |seed| seed..seed.saturating_add(1));
-            write!(io::stdout(), "{}", lesson.report(&seeds))?;
+            if self.json {
+                print_json(&serde_json::json!(lesson.results(&seeds)))?;
+            } else {
+                write!(io::stdout(), "{}", lesson.report(&seeds))?;
+            }
             return Ok(ExitReason::Held);
         }
         if let Some(path) = &self.scenario {

@@ -22,6 +22,18 @@ pub struct Lesson {
     parts: &'static [Part],
 }
 
+/// The outcome of one part of a lesson.
+#[derive(serde::Serialize, Debug)]
+pub struct PartResult {
+    title: &'static str,
+    /// How many seeds violate the guarantee.
+    violations: usize,
+    /// One of the seeds, with its timeline and its violation.
+    seed: u64,
+    timeline: Vec<String>,
+    violation: Option<String>,
+}
+
 impl Lesson {
     pub const ALL: [Lesson; 2] = [
         Lesson {
@@ -43,10 +55,10 @@ impl Lesson {
         },
     ];
 
-    /// For each part: the timeline of one seed, and how many seeds violate the guarantee.
+    /// Simulates each part with these seeds.
     #[must_use]
-    pub fn report(&self, seeds: &Range<u64>) -> String {
-        let mut text = format!("Guarantee: {}.\n", self.guarantee);
+    pub fn results(&self, seeds: &Range<u64>) -> Vec<PartResult> {
+        let mut results = Vec::new();
         for (title, simulate) in self.parts {
             let runs = || seeds.clone().map(|seed| (seed, simulate(seed)));
             let violations = runs().filter(|(_, run)| run.violation.is_some()).count();
@@ -54,9 +66,25 @@ impl Lesson {
             let longest = || runs().min_by_key(|(_, run)| Reverse(run.lines.len()));
             let shown = runs().find(|(_, run)| run.violation.is_some()).or_else(longest);
             let Some((seed, run)) = shown else { continue };
-            let verdict = run.violation.map_or("held".to_owned(), |what| format!("violated: {what}"));
+            results.push(PartResult {
+                title,
+                violations,
+                seed,
+                timeline: run.lines,
+                violation: run.violation,
+            });
+        }
+        results
+    }
+
+    /// The results as text.
+    #[must_use]
+    pub fn report(&self, seeds: &Range<u64>) -> String {
+        let mut text = format!("Guarantee: {}.\n", self.guarantee);
+        for PartResult { title, violations, seed, timeline, violation } in self.results(seeds) {
+            let verdict = violation.map_or("held".to_owned(), |what| format!("violated: {what}"));
             let count = seeds.end - seeds.start;
-            let _ = writeln!(text, "\n{title} (seed {seed})\n{}\n  {verdict}", run.lines.join("\n"));
+            let _ = writeln!(text, "\n{title} (seed {seed})\n{}\n  {verdict}", timeline.join("\n"));
             let _ = writeln!(text, "  {violations} of {count} seeds violate the guarantee");
         }
         text
