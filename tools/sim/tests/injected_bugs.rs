@@ -203,12 +203,20 @@ const HUNTS: &[Hunt] = &[
     with_new_members(bugs::JOINT_BY_ONE_HALF, 200, 3),
     // With two initial members, each is needed until the other knows that it is not.
     with_new_members(bugs::LEAVE_BEFORE_COMMIT, 1600, 2),
-    anywhere(bugs::READ_WITHOUT_TERM_CHECK, 50),
+    Hunt {
+        nodes: Some(3),
+        ..among(bugs::READ_WITHOUT_TERM_CHECK, 50, &[F::Crash, F::Transfer], &[W::Register])
+    },
     among(bugs::READ_WITHOUT_ROUND, 400, PARTITIONS, READS),
     among(bugs::READ_CONFIRMED_BY_MINORITY, 1600, PARTITIONS, READS),
     among(bugs::LEASE_TOO_LONG, 1600, PARTITIONS, READS),
     anywhere(bugs::READ_BEFORE_APPLIED, 20),
-    among(bugs::SNAPSHOT_OVER_NEWER, 6400, &[F::Degrade, F::Clog], READS),
+    // New members get snapshots, and a bad link repeats their chunks.
+    Hunt {
+        nodes: Some(3),
+        new_members: 2,
+        ..among(bugs::SNAPSHOT_OVER_NEWER, 2000, &[F::Degrade], &[W::Register])
+    },
     anywhere(bugs::RETRY_WITHOUT_PROOF, 20),
     anywhere(bugs::RETRY_AFTER_SNAPSHOT, 100),
     anywhere(bugs::APPLY_TWICE_AFTER_RESTART, 20),

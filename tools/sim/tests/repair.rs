@@ -11,7 +11,8 @@ use quorate_types::Bug;
 pub type Case = (Bug, fn(Option<Bug>) -> bool);
 
 pub const CASES: [Case; 6] = [
-    (bugs::LEADER_REMOVES_ITSELF, moves_fail_no_write),
+    // Only in some runs does a write arrive at the right moment.
+    (bugs::LEADER_REMOVES_ITSELF, |bug| (1..=8).all(|noise| moves_fail_no_write(noise, bug))),
     (bugs::MARK_NEVER_ENDS, |bug| marks(&cluster(4, 3, &[(4, 1, 7)], bug), &["4 as dead", "4 as alive"])),
     (bugs::SHARDS_SHRINK, |bug| marks(&cluster(4, 4, &[(4, 1, 7)], bug), &[])),
     (bugs::MARKED_IN_OUTAGE, |bug| marks(&cluster(5, 3, &[(4, 1, 7), (5, 1, 7)], bug), &[])),
@@ -51,13 +52,14 @@ pub fn cluster(nodes: u64, replicas: u8, down: &[(u64, u64, u64)], bug: Option<B
 }
 
 /// Six nodes join at once, so that some shards lose all their first members. Clients write meanwhile.
-fn moves_fail_no_write(bug: Option<Bug>) -> bool {
+fn moves_fail_no_write(noise: u64, bug: Option<Bug>) -> bool {
     let call = |at_us, client, node, call| Operation { at_us, client, node, call };
     let add = |member| call(1_000_000, 20 + member, 1, ApiCall::AddMember { member });
     let write = |n: u64| {
         call(1_000_000 + 500 * n, 1 + n % 12, 1 + n % 3, ApiCall::Put { key: 1 + n % 16, value: 1 + n })
     };
     let scenario = Scenario {
+        noise,
         new_members: 6,
         core: (1..=9).collect(),
         settings: Settings::plain(9),
