@@ -134,6 +134,7 @@ fn backups_keep_scripts_and_producers_and_can_get_a_new_key() {
     let id = client.reply(add);
     let digest = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
     client.check("SCRIPT LOAD return~1", digest);
+    client.check("EVAL return~2 0", "2");
     cluster.run(&format!("snapshot save {dir}/file.rdb --keyspace redis"));
     cluster.run("keyspace create imported --data redis --shards 3");
     cluster.run(&format!("import {dir}/file.rdb --keyspace imported"));
@@ -148,6 +149,8 @@ fn backups_keep_scripts_and_producers_and_can_get_a_new_key() {
         let mut client = Client::open(&cluster, 0, &format!("KEYSPACE {name}"));
         client.check(&format!("EVALSHA {digest} 1 key"), "Integer(1)");
         client.check(add, &id);
+        client.check("EVALSHA 7f923f79fe76194c868d7e1d0820de36700eb649 0", "NOSCRIPT");
+        client.check("XIDMPRECORD events producer 18 99999999999999-0", "No such message");
     }
 
     assert!(refusal(&cluster, &format!("backup enable {}", with("b"))).contains("--old-encryption-key-file"));

@@ -63,12 +63,13 @@ impl Dataset {
         self.library_database() + 1
     }
 
-    /// The digest and the text of each stored script.
-    pub fn scripts(&self) -> impl Iterator<Item = (&[u8], Bytes)> {
-        self.state()
-            .scripts()
-            .iter()
-            .filter_map(|entry| Some((entry.name, value(entry)?.to_bytes().slice(1..))))
+    /// The digest and the text of each script of `SCRIPT LOAD`. Backups have only these: those of `EVAL` differ between
+    /// shards, and could displace them.
+    pub fn loaded_scripts(&self) -> impl Iterator<Item = (&[u8], Bytes)> {
+        self.state().scripts().iter().filter_map(|entry| {
+            let stored = value(entry).filter(|stored| stored[0] == Source::Load as u8)?;
+            Some((entry.name, stored.to_bytes().slice(1..)))
+        })
     }
 
     /// Whether the command is `EVALSHA` or `EVALSHA_RO` of a script that this dataset does not have.

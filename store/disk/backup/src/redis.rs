@@ -54,7 +54,7 @@ impl<W: Write> DumpWriter<W> {
     /// Writes a part. The wall clock is `ahead_ms` ahead of the time that its keys expire by.
     pub fn add(&mut self, part: &Dataset, ahead_ms: i64) -> Result<(), ExportError> {
         self.add_functions(part)?;
-        for (digest, text) in part.scripts() {
+        for (digest, text) in part.loaded_scripts() {
             if self.scripts.insert(digest.to_vec()) {
                 self.writer.script(&text)?;
             }

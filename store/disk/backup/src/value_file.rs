@@ -109,10 +109,12 @@ impl ValueFile {
     }
 
     fn prune(&mut self, part: &mut Dataset, cutoff: UnixMs, is_wanted: &dyn Fn(u16, &[u8]) -> bool) {
+        let loaded: BTreeSet<Vec<u8>> = part.loaded_scripts().map(|(digest, _)| digest.to_vec()).collect();
         for database in 0..=part.script_database() {
             let mut removed = Vec::new();
             for held in part.entries(database, BEFORE_ALL) {
-                if !is_wanted(database, held.key) {
+                let is_of_eval = database == part.script_database() && !loaded.contains(held.key);
+                if is_of_eval || !is_wanted(database, held.key) {
                     self.unwanted += u64::from(database < part.databases());
                 } else if held.expires_at_ms.is_some_and(|at_ms| at_ms < cutoff.0) {
                     self.expired += 1;

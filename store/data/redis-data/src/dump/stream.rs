@@ -67,7 +67,8 @@ pub(super) fn put<W: Write>(writer: &mut Writer<W>, stream: &Stream, ahead_ms: i
     writer.length(counters.added)?;
     writer.length(stream.groups().len() as u64)?;
     stream.groups().try_for_each(|(name, group)| put_group(writer, name, group, ahead_ms))?;
-    for (producer, receipt) in stream.receipts(i64::MIN) {
+    // `XSETID` can have taken an id back.
+    for (producer, receipt) in stream.receipts(i64::MIN).filter(|(_, receipt)| receipt.id <= counters.last) {
         writer.receipt(producer, &receipt.message, &receipt.id.to_string())?;
     }
     Ok(())

@@ -182,6 +182,9 @@ pub(crate) fn xidmprecord(edit: &mut Edit<'_>) -> CommandResult {
     let id = id(edit.argument(4), 0)?;
     Options::default().set_idempotence("IDMP", &producer, Some(&message))?;
     let stream = edit.view().stream(&key)?.ok_or(Failure::NO_SUCH_KEY)?;
+    if id > stream.counters().last {
+        return Err(Failure::fixed("ERR No such message in stream"));
+    }
     if stream.receipt(&producer, &message, edit.now.0) != Some(id) {
         let age_ms = edit.view().calendar().0.saturating_sub_unsigned(id.ms).max(0);
         let receipt = Receipt { message, id, at_ms: edit.now.0.saturating_sub(age_ms) };
