@@ -160,7 +160,7 @@ pub trait Session: Send + 'static {
     /// Whether the client may change server settings, and see and close the connections of other users.
     fn may_administer(&self) -> bool;
 
-    /// Whether `CONFIG SET notify-keyspace-events` of this user changes only the keyspace of this database.
+    /// Whether `CONFIG SET notify-keyspace-events` of this user changes the setting of the keyspace with this database.
     fn has_own_notifications(&self, _database: u16) -> bool {
         false
     }

@@ -472,10 +472,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let changes = config::Changes::parse(&self.state, &info, arguments)?;
         // Only this step can fail, so it comes first.
         if let Some(wanted) = changes.notifications {
-            // The user may have lost its rights meanwhile. Then it must not change the whole cluster.
-            if !self.state.is_administrator || self.session.has_own_notifications(database) {
+            let is_own = !self.state.is_administrator || self.session.has_own_notifications(database);
+            if is_own {
                 self.session.set_own_notifications(database, wanted).await?;
-            } else if wanted != info.notifications {
+            }
+            if self.state.is_administrator && (is_own || wanted != info.notifications) {
                 self.store.set_notifications(wanted).await;
             }
         }

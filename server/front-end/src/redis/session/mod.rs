@@ -563,7 +563,8 @@ impl Session for RedisSession {
         if self.may_administer() {
             return keyspace.declaration().notifications().is_some();
         }
-        self.has_rights(keyspace.id(), |rights| rights.has_all(true))
+        self.access.homes().contains(keyspace.name())
+            && self.has_rights(keyspace.id(), |rights| rights.has_all(true))
     }
 
     async fn set_own_notifications(
