@@ -105,10 +105,10 @@ fn a_tenant_has_its_own_notifications_and_flushes_in_scripts() {
     Client::open(&cluster, 0, "AUTH part pw").check("CONFIG SET notify-keyspace-events K", "NOPERM");
 
     let mut shop = Client::open(&cluster, 0, "AUTH shop pw");
-    shop.check("EVAL return~redis.call('flushdb') 0", "OK");
+    shop.check("EVAL redis.call('flushdb')~return~redis.call('flushall') 0", "OK");
     shop.check("DBSIZE", "Integer(0)");
     let log = cluster.run("audit --json");
-    let parts = [r#""user":"shop""#, "FLUSHDB", "127.0.0.1", "script"];
+    let parts = [r#""user":"shop""#, "FLUSHALL", "127.0.0.1", "script"];
     assert!(log.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{log}");
 }
 

@@ -207,7 +207,7 @@ pub(crate) fn run(
             rules,
             missing: Vec::new(),
             steps: 0,
-            has_flushed: false,
+            reported: Vec::new(),
         };
         let (result, host) = work(&mut interpreter, Box::new(commands));
         let host: Box<dyn Any> = host;
@@ -253,7 +253,8 @@ struct Commands {
     missing: Vec<(u16, Bytes)>,
     /// The work of the last command.
     steps: u64,
-    has_flushed: bool,
+    /// The names of the flushes that it has reported.
+    reported: Vec<&'static str>,
 }
 
 impl Host for Commands {
@@ -362,10 +363,12 @@ impl Commands {
             return Reply::error("ERR a transaction has locked this key");
         }
         self.show(&command.arguments);
-        self.report_flush(spec.name);
         let seed = self.seeds.next_u64();
         let (BlockingResult::Done(mut reply) | BlockingResult::Empty { otherwise: mut reply, .. }) =
             self.dataset.run(self.now, seed, &command, &mut self.effects);
+        if self.rules.rights.is_some() && !reply.is_error() {
+            self.report_flush(spec.name);
+        }
         if let Some(rights) = self.rules.rights.as_ref().filter(|_| command.lists_keys()) {
             rights.filter(&mut reply);
         }
@@ -378,12 +381,13 @@ impl Commands {
         is_denied.then_some("NOPERM the user has no permissions for a key or a command in this script")
     }
 
-    /// Reports the first flush of a user's script. The front end, which records other flushes, cannot see it.
-    fn report_flush(&mut self, name: &str) {
+    /// Reports each kind of flush in a user's script. The front end, which records other flushes, cannot see it.
+    fn report_flush(&mut self, name: &'static str) {
         if let Some((rights, interest)) = self.rules.rights.as_ref().zip(self.dataset.interest())
             && matches!(name, "flushall" | "flushdb")
-            && !std::mem::replace(&mut self.has_flushed, true)
+            && !self.reported.contains(&name)
         {
+            self.reported.push(name);
             interest.on_script_flush(name, rights);
         }
     }

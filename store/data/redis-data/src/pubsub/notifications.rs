@@ -82,7 +82,7 @@ pub trait SubscriberInterest: fmt::Debug + Send + Sync {
         None
     }
 
-    /// The script of a user with these rights is about to flush with this command. That can still be undone.
+    /// The script of a user with these rights has flushed with this command. That can still be undone.
     fn on_script_flush(&self, _command: &str, _rights: &Rights) {}
 
     /// The keys that clients of this node cache; none by default.
