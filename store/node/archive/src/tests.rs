@@ -320,6 +320,11 @@ async fn a_path_belongs_to_one_cluster_and_one_key() {
         assert_eq!(bucket.get(name).await.is_ok(), is_kept, "{name}");
     }
     assert_eq!(bucket.get("../new/cluster").await, Err(ObjectError::Missing));
+
+    let rotated = Destination { old_keys: vec!["a".repeat(32)], ..with(Some("b")) };
+    assert_eq!(Bucket::claim(&rotated, "one").await, Ok(id));
+    assert_eq!(bucket.check_claim().await, Err(BucketError::ReplacedKey(url.clone())));
+    assert_eq!(Bucket::open(&with(Some("b"))).await.unwrap().get(names[1]).await.unwrap(), "content");
 }
 
 #[test]

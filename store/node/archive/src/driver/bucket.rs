@@ -74,6 +74,10 @@ pub enum BucketError {
         "the backup in {0} has another key. To replace it, also name that one with --old-encryption-key-file"
     )]
     OtherKey(String),
+    #[error(
+        "the key of the backup in {0} was changed, but not in the cluster: repeat `quorate backup enable` with the new key"
+    )]
+    ReplacedKey(String),
 }
 
 impl Claim {
@@ -264,14 +268,18 @@ impl Bucket {
         self.seal.open(name, object.to_vec()).or_else(|| self.old_keys.iter().find_map(with_old_key))
     }
 
-    /// Checks that the destination still has this backup.
+    /// Checks that the destination still has this backup, with this key.
     ///
     /// # Errors
     /// [`BucketError`]; the same for all other methods.
     pub fn check_claim(&self) -> BoxFuture<'_, Result<(), BucketError>> {
         Box::pin(async move {
-            let is_ours = self.read_claim().await?.id == self.seal.id;
-            if is_ours { Ok(()) } else { Err(BucketError::OtherCluster(self.url.clone())) }
+            let claim = self.read_claim().await?;
+            if claim.id != self.seal.id {
+                return Err(BucketError::OtherCluster(self.url.clone()));
+            }
+            // Otherwise, the operator could keep only a key that restores nothing.
+            claim.old_keys(&self.seal).map(drop).ok_or_else(|| BucketError::ReplacedKey(self.url.clone()))
         })
     }
 
