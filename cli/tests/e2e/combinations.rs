@@ -1,7 +1,7 @@
 //! Features that must work together with levels, tenants, backups and the protection of peers.
 
 use crate::cluster::{Cluster, launcher, steady};
-use crate::process::{run, start, wait_until};
+use crate::process::{run, start, survey, wait_until};
 use crate::redis_files::{redis, send_request};
 use quorate_redis_oracle::{Connection, Server};
 use quorate_resp::Protocol;
@@ -216,6 +216,9 @@ fn peers_get_tls_and_a_secret_node_by_node() {
     }
     // A transition of TLS alone does not make the secret optional.
     cluster[0].flag("--peer-transition", "tls").start();
+    wait_until("it is reported", || {
+        format!("{:?}", survey(&cluster.endpoints())).contains("runs with --peer-transition")
+    });
     cluster[1].flags.clear();
     cluster[1].spawn();
     wait_until("the node is refused", || cluster[1].log().contains("different secrets"));

@@ -73,6 +73,7 @@ quorate_types::named! {
         ClockWrong = "clock-wrong",
         VersionsDiffer = "versions-differ",
         SettingsDiffer = "settings-differ",
+        PeerTransition = "peer-transition",
         AccessControlOff = "access-control-off",
         OpenFiles = "open-files",
         TooManyConnections = "too-many-connections",

@@ -27,6 +27,7 @@ pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) 
                 open_files(name, status),
                 wrong_certificate(name, status),
                 next_start(name, status),
+                peer_transition(cluster, name, status),
             ]
             .into_iter()
             .flatten(),
@@ -128,6 +129,22 @@ fn access_control(cluster: &Cluster<'_>) -> Option<Finding> {
             "etcdctl user add root && etcdctl user grant-role root root && etcdctl auth enable",
             "asks for a password",
         );
+    Some(finding)
+}
+
+fn peer_transition(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Option<Finding> {
+    status.settings.get("peer-transition")?;
+    let since_s = status.started_unix_s();
+    let severity = warning_if(cluster.unix_s.saturating_sub(since_s) >= ROLLOUT_S);
+    let finding =
+        Finding::new(Kind::PeerTransition, severity, format!("{name} runs with --peer-transition."))
+            .node(name)
+            .since(since_s)
+            .impact("It accepts peers without the new protection, and so attackers, too.")
+            .fix(
+                "systemctl restart quorate",
+                format!("on {name}, without that setting, once all members have the protection"),
+            );
     Some(finding)
 }
 

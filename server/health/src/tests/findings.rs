@@ -36,6 +36,10 @@ const CASES: &[Case] = &[
         |world| world.node(2).start_obstacles = vec!["a key is missing".to_owned()],
         "warning next-start-fails n2",
     ),
+    (
+        |world| _ = world.node(2).settings.insert("peer-transition".to_owned(), "on".to_owned()),
+        "warning peer-transition n2",
+    ),
     (|world| world.node(2).retransmitted_permille = 90, ""),
     (
         |world| (world.node(2).retransmitted_permille, world.node(2).members[0].late_round_trips) = (90, 9),

@@ -150,7 +150,8 @@ fn settings(server: &Server) -> BTreeMap<String, String> {
         ("saga-hosts", format!("{:?}", Vec::from_iter(&server.options.saga_hosts))),
         ("max-txn-ops", server.options.txn_operations_max.to_string()),
     ];
-    all.map(|(flag, value)| (flag.to_owned(), value)).into()
+    let transition = handle.is_in_peer_transition().then(|| ("peer-transition", "on".to_owned()));
+    all.into_iter().chain(transition).map(|(flag, value)| (flag.to_owned(), value)).collect()
 }
 
 fn job_events(metadata: &ClusterMetadata, now_s: u64) -> Vec<Event> {

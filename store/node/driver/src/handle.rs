@@ -219,6 +219,13 @@ impl Handle {
         self.inner.config.maintenance.auto_compaction
     }
 
+    /// Whether [`NodeConfig::peer_transition`] lets peers connect with less protection.
+    #[must_use]
+    pub fn is_in_peer_transition(&self) -> bool {
+        let transition = self.inner.config.peer_transition;
+        transition.tls || transition.secret
+    }
+
     /// See [`MaintenanceOptions::repair_after`](crate::MaintenanceOptions::repair_after).
     #[must_use]
     pub fn repair_after(&self) -> Option<Duration> {

@@ -27,11 +27,6 @@ use std::sync::{Arc, Mutex};
 pub fn protect(config: &NodeConfig) -> Result<PeerSecurity, StartError> {
     let security =
         PeerSecurity::new(config.peer_tls.as_ref(), config.peer_secret.clone(), config.peer_transition)?;
-    if config.peer_transition.tls || config.peer_transition.secret {
-        tracing::warn!(
-            "peers without the new protection can connect: remove --peer-transition once all members have it"
-        );
-    }
     if let Some(address) = config.listen_peer.as_ref().filter(|address| is_exposed(address))
         && !security.demands_proof()
     {
