@@ -99,6 +99,7 @@ fn a_tenant_has_its_own_notifications_and_flushes_in_scripts() {
     assert!(
         !Client::open(&cluster, 0, "AUTH root pw").reply("CONFIG GET notify-keyspace-events").contains('$')
     );
+    Client::open(&cluster, 0, "AUTH root pw").check("ACL GETUSER shop", "~*");
     cluster.run("role add part");
     cluster.run("role grant part readwrite --prefix part/");
     cluster.run("user add part:pw --home shop --role part");

@@ -60,12 +60,14 @@ impl RedisSession {
         Ok(view.map_err(|failure| CommandFailure::from(failure).reply())?.auth().clone())
     }
 
-    /// The rules of a user, with the keys that its roles have in this database.
+    /// The rules of a user, with the keys that its roles have in its home, or else in this database.
     fn shown(&self, auth: &Auth, database: u16, user: Option<&User>) -> Acl {
         let Some(user) = user else { return Acl::of("~* &*") };
         let mut acl = Acl::of(&user.acl);
-        let spans =
-            self.databases.get(database).map(|keyspace| auth.spans(user, self.databases.scope(keyspace)));
+        let of_homes = self.store.databases(&user.homes.clone().into());
+        let (databases, database) =
+            if user.homes.is_empty() { (&self.databases, database) } else { (&of_homes, of_homes.first()) };
+        let spans = databases.get(database).map(|keyspace| auth.spans(user, databases.scope(keyspace)));
         let [read, write] = spans.unwrap_or_default();
         let marker = |span| if write.contains(span) { "~" } else { "%R~" };
         acl.keys.extend(read.iter().map(|span| format!("{}{}", marker(span), pattern(span))));
