@@ -107,7 +107,7 @@ fn refusals_change_nothing(cluster: &Cluster) {
         ("alter team --level causal", "not confirmed"),
         ("alter team --unset colour", "unknown field `colour`"),
         ("alter missing --level sequential", "there is no keyspace"),
-        ("drop default --yes", "cannot be dropped"),
+        ("drop default --yes", "cannot be deleted"),
         ("drop team", "not confirmed"),
         ("undelete missing", "no dropped keyspace"),
     ] {

@@ -95,8 +95,8 @@ impl fmt::Display for CommandFailure {
                 );
             }
             CommandFailure::StalenessUnknown => {
-                "ERR a causal or eventual keyspace cannot limit the staleness of reads, so nothing was read: leave out the limit, or use a linearizable or sequential keyspace"
-            }
+                "ERR a causal or eventual keyspace cannot limit the staleness of reads, so nothing was read: leave out the limit (docs/reference/limits.md)"
+}
             CommandFailure::BehindSession => {
                 "TRYAGAIN this node did not get in time what the session has seen elsewhere, so nothing was done: use another node, or try again"
             }

@@ -45,7 +45,7 @@ pub(super) fn check<B>(
         && !is_from_own_page(options.tls.is_some(), request)
         && !(is_same_origin(options.tls.is_some(), request) && is_named())
     {
-        let text = "web pages may not use this node: add the page's origin to --cors, or if it is this node, its host to --host-whitelist";
+        let text = "web pages may not use this node: add the page's origin to --cors";
         return Err((ErrorCode::WebPageRefused, text.to_owned()));
     }
     Ok(())

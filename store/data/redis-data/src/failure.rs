@@ -15,7 +15,7 @@ pub(crate) enum Failure {
 }
 
 const SPREAD: &str = "SPREAD the players of this leaderboard are in several shards: write with LB.ADD and LB.REM, read \
-                      with LB commands, ZSCORE, ZREVRANK or ZREVRANGE, and use neither MULTI nor scripts";
+                      with LB commands, ZSCORE, ZREVRANK or ZREVRANGE, and use neither MULTI nor scripts (docs/reference/limits.md)";
 
 /// Errors with the code `ERR` that other crates must recognize. They compare whole replies with these.
 pub mod known {

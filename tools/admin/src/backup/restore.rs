@@ -242,7 +242,7 @@ impl Args {
             return "without a continuous backup, this cannot be undone".to_owned();
         } else if !has_backup || !level.has_leader() {
             return format!(
-                "to undo this: within a day, drop {name}, and run `quorate keyspace undelete {name} --id {}`",
+                "to undo this: within a day, delete {name}, and run `quorate keyspace undelete {name} --id {}`",
                 id.0
             );
         }

@@ -50,6 +50,7 @@ impl Args {
         };
         let source = api.list().await?.named(from).map_err(refused)?.clone();
         let id = source.id;
+        let select = source.declaration.select.filter(|number| *number > 0);
         // The job refuses other limits that are too small, and invalid settings.
         if let Ok(wanted) = request.settings.applied_to(&Keyspace { name: to.clone(), ..source.declaration })
             && wanted.hard_quota().is_none()
@@ -65,6 +66,9 @@ impl Args {
             return Ok(print_json(&json!(done))?);
         }
         println!("created keyspace {to} from {from}: {}", job::result(&done));
+        if let Some(number) = select {
+            println!("Its keys are in database {number}: send KEYSPACE {to}, then SELECT {number}");
+        }
         Ok(())
     }
 }

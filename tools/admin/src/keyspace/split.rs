@@ -20,8 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
   quorate keyspace split players --shard 128
   quorate keyspace split players --shards 8
 
-The keyspace must declare Redis data, and `shards` or `replicas`. A linearizable one with `replicas` also splits by
-itself when it is large or busy. An eventual one is copied into more shards, as by `quorate keyspace alter --shards`.
+The keyspace must declare Redis data, and `shards` or `replicas`. A linearizable one with `replicas` also splits by \
+itself when it is large or busy. An eventual one is copied into more shards, as by `quorate keyspace alter --shards`. \
 Each shard costs CPU time. With --shards, you can interrupt and repeat the command.")]
 pub struct Args {
     /// Name of the keyspace
@@ -43,7 +43,8 @@ impl Args {
         let name = &self.name;
         let list = api.list().await?;
         let was = list.named(name).map_err(refused)?;
-        if was.declaration.is_sharded() && !was.declaration.level.has_leader() {
+        let has_enough = self.to.is_some_and(|count| count <= was.declaration.shard_count());
+        if !has_enough && was.declaration.is_sharded() && !was.declaration.level.has_leader() {
             return self.convert(api, was, json).await;
         }
         let id = was.id;
@@ -77,8 +78,7 @@ impl Args {
                     .to_owned(),
             ));
         }
-        let count = was.declaration.shard_count();
-        let wanted = self.to.unwrap_or(count + 1).max(count);
+        let wanted = self.to.unwrap_or(was.declaration.shard_count() + 1);
         Alter::of_shards(&was.name, wanted, self.wait).run(api, json).await
     }
 

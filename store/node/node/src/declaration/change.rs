@@ -69,10 +69,10 @@ pub enum ChangeRefusal {
     )]
     OnlyReplaced { name: String, id: GroupId },
     #[error(
-        "keyspace {other:?} is a conversion of the same data, and the two cannot serve at once: drop it first"
+        "keyspace {other:?} is a conversion of the same data, and the two cannot serve at once: delete it first"
     )]
     SameLineage { other: String },
-    #[error("keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be dropped")]
+    #[error("keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be deleted")]
     Default,
     #[error(
         "the keyspace was changed by someone else meanwhile: look at `quorate keyspace list`, and try again"

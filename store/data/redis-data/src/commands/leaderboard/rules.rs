@@ -133,7 +133,9 @@ impl Rules {
             }
         }
         if rules.shards.is_some() && rules.ties == Ties::Time {
-            return Err(Failure::fixed("ERR a leaderboard with SHARDS must have TIES member"));
+            return Err(Failure::fixed(
+                "ERR a leaderboard with SHARDS must have TIES member (docs/reference/limits.md)",
+            ));
         }
         if rules.period == Period::Ever {
             rules.keep = 0;

@@ -141,7 +141,7 @@ fn a_dropped_name_is_free_when_no_member_serves_it() {
     let team = || create(Keyspace::plain("team", Data::Keys));
     let undrop = Change::Undrop { name: "team".to_owned(), id: None };
     let first = cluster.change(&team()).unwrap();
-    cluster.refuses(&drop("default"), "cannot be dropped");
+    cluster.refuses(&drop("default"), "cannot be deleted");
     cluster.change(&drop("team")).unwrap();
     assert_eq!(cluster.change(&undrop), Ok(first));
     cluster.change(&drop("team")).unwrap();
