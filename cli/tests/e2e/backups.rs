@@ -48,7 +48,7 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
         "root",
         &format!("backup enable {base}/bucket --encryption-key-file {base}/wrong"),
         false,
-        "key is wrong",
+        "has another key",
     );
 
     let [jobs, shop] =

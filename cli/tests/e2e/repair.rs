@@ -213,7 +213,8 @@ fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
     );
     cluster[pair[0]].kill();
     let dir = tempfile::tempdir().unwrap();
-    let save = |name: &str| format!("snapshot save {} --keyspace {name}", dir.path().join(name).display());
+    let save =
+        |name: &str| format!("snapshot save {} --yes --keyspace {name}", dir.path().join(name).display());
     check(&cluster, &save("causal"), 0, "saved");
     cluster[pair[1]].kill();
     wait_until("both are known to be down", || {

@@ -282,7 +282,7 @@ fn a_scan_fills_its_page_from_the_next_shards() {
 #[test]
 fn some_requests_cannot_use_several_shards() {
     Test::pipeline(LEADERLESS, "sunion foo bar").ends_with_error("CROSSSLOT");
-    Test::pipeline(LEADERLESS, "sort foo by a_*").ends_with_error("ERR BY and GET");
+    Test::pipeline(LEADERLESS, "sort foo by a_*").ends_with_error("CROSSSLOT");
     Test::multi(LEADERLESS, Vec::new(), "incr foo; incr bar").ends_with_error("CROSSSLOT");
     Test::multi(LEADERLESS, Vec::new(), "incr foo; dbsize")
         .ends_with_error("ERR 'DBSIZE' concerns all shards");
