@@ -3,7 +3,7 @@
 use crate::pipe::PipeWriter;
 use quorate_backup::{DumpWriter, ExportError, ShardRows};
 use quorate_driver::{BackupFailure, BackupStep, Keyspace};
-use quorate_node::wall_clock_ahead_ms;
+use quorate_node::{shown_ahead_ms, wall_clock_ahead_ms};
 use quorate_redis_data::rdb::Flavor;
 use quorate_redis_data::{Dataset, TransactionId, UnixMs};
 use quorate_table::Snapshot;
@@ -39,7 +39,7 @@ pub(crate) async fn dump(
     if let BackupStep::Local { upto } = step {
         let rows = keyspace.local_rows(upto).await.map_err(BackupFailure::Request)?;
         return blocking(move || {
-            writer.add_tables(&*rows, wall_clock_ahead_ms(&*rows)?)?;
+            writer.add_tables(&*rows, shown_ahead_ms(wall_clock_ahead_ms(&*rows)?))?;
             writer.finish().map(drop)
         })
         .await;
@@ -115,7 +115,7 @@ impl Shards {
             let end = declared.end.min(shard.buckets().end);
             self.writer.note_part(if is_wanted { declared.start..end } else { 0..0 })?;
         }
-        if is_wanted { self.writer.add(&shard, wall_clock_ahead_ms(rows)?) } else { Ok(()) }
+        if is_wanted { self.writer.add(&shard, shown_ahead_ms(wall_clock_ahead_ms(rows)?)) } else { Ok(()) }
     }
 }
 

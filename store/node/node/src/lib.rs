@@ -67,7 +67,7 @@ pub use machine::maintenance::MaintenanceOptions;
 pub use machine::redis::{
     CONFIRMATION_INTERVAL, Causes, EndedScript, EntrySequence, EntryStamp, INLINE_STEPS, LocalReads, Offers,
     RangeEnd, RedisEntry, RedisMachine, RedisOptions, RedisStatus, ScriptSupervisor, SoleLeader, Split,
-    WhileBusy, is_deleted, last_entry, splits, wall_clock_ahead_ms,
+    WhileBusy, is_deleted, last_entry, shown_ahead_ms, splits, wall_clock_ahead_ms,
 };
 pub use machine::snapshot::SnapshotReader;
 pub use machine::tables::{StoredState, TableSpace};

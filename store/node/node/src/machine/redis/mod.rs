@@ -40,6 +40,7 @@ pub(crate) use entry::without_effects;
 pub use entry::{EntrySequence, EntryStamp, RedisEntry};
 pub use local_reads::LocalReads;
 pub(crate) use outcomes::take_senders;
+pub use replicated_clock::shown_ahead_ms;
 pub(crate) use reply_limit::FORWARDED_LEN_MAX_BYTES;
 pub(crate) use rows::restored_rows;
 pub use rows::{is_deleted, last_entry, splits, wall_clock_ahead_ms};

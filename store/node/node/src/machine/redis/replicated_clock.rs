@@ -27,6 +27,13 @@ const NS_PER_MS: u64 = 1_000_000;
 /// Smaller differences of the wall clock are ignored, so that clients read back the same times that they sent.
 /// Each restart or change of the leader loses a little time. So a key can outlive an absolute time by up to this much.
 const SAME_MS: u64 = 500;
+
+/// What the times of clients are corrected by, if the wall clock is `ahead_ms` ahead of the time of the log.
+#[must_use]
+pub fn shown_ahead_ms(ahead_ms: i64) -> i64 {
+    if ahead_ms.unsigned_abs() < SAME_MS { 0 } else { ahead_ms }
+}
+
 /// The time since a stop is not exact, because a node reads its wall clock a little before it stores it. So this is
 /// subtracted: a key may exist a little longer, but never shorter.
 const INEXACT_MS: i64 = 100;
@@ -104,7 +111,7 @@ impl ReplicatedClock {
         let distance_ms = ahead_ms.unsigned_abs();
         // The time of a restarted replica is old until the next entry. Then it must convert like the others again.
         if ahead_ms.abs_diff(self.ahead_ms) >= SAME_MS || distance_ms < SAME_MS / 2 {
-            self.ahead_ms = if distance_ms < SAME_MS { 0 } else { ahead_ms };
+            self.ahead_ms = shown_ahead_ms(ahead_ms);
         }
     }
 
