@@ -24,7 +24,7 @@ pub enum RequestFailure {
     DiskFailed,
     /// Nothing was done: this replica differs from the leader's, so it serves no requests.
     Corrupt,
-    /// Nothing was done: the keyspace was dropped or has another name now.
+    /// Nothing was done: the keyspace was deleted or has another name now.
     NoKeyspace,
     /// Nothing was done: the keyspace is declared read-only.
     ReadOnly,
@@ -76,7 +76,7 @@ impl fmt::Display for RequestFailure {
             RequestFailure::Corrupt => {
                 "the data of this replica differs from the leader's, so it does not serve requests"
             }
-            RequestFailure::NoKeyspace => "the keyspace was dropped; nothing was done",
+            RequestFailure::NoKeyspace => "the keyspace was deleted; nothing was done",
             RequestFailure::ReadOnly => "the keyspace is read-only; nothing was done",
             RequestFailure::Fenced => "a job is switching the keyspace to other shards; nothing was done",
             RequestFailure::Stopped => "the node is shutting down",

@@ -206,7 +206,7 @@ fn a_canceled_replacement_removes_the_new_member() {
 }
 
 #[test]
-fn a_database_number_never_hides_the_keys_of_a_dropped_keyspace() {
+fn a_database_number_never_hides_the_keys_of_a_deleted_keyspace() {
     let cluster = Cluster::start(&steady().nodes(1));
     assert_eq!(Redis::open(&cluster, 0, 3).send("SET kept 1"), Reply::OK);
     check(&cluster, "keyspace delete redis --yes", 0, "");
@@ -214,7 +214,7 @@ fn a_database_number_never_hides_the_keys_of_a_dropped_keyspace() {
         &cluster,
         "keyspace create carts --level causal --data redis --select 3",
         1,
-        "the dropped keyspace",
+        "the deleted keyspace",
     );
     check(&cluster, "keyspace create carts --level causal --data redis --select 4", 0, "created");
     check(&cluster, "keyspace undelete redis", 0, "");

@@ -1,4 +1,4 @@
-//! Keyspaces are created, altered and dropped while a cluster runs, also while one node is down.
+//! Keyspaces are created, altered and deleted while a cluster runs, also while one node is down.
 
 use crate::cluster::{Cluster, NODES, launcher, others};
 use crate::process::{quorate, wait_until};
@@ -70,7 +70,7 @@ async fn keyspaces_change_while_the_cluster_runs() {
     while_a_node_is_down(&mut cluster).await;
     refusals_change_nothing(&cluster);
     apply(&cluster);
-    drop_and_undrop(&cluster);
+    delete_and_undelete(&cluster);
 }
 
 async fn while_a_node_is_down(cluster: &mut Cluster) {
@@ -107,9 +107,9 @@ fn refusals_change_nothing(cluster: &Cluster) {
         ("alter team --level causal", "not confirmed"),
         ("alter team --unset colour", "unknown field `colour`"),
         ("alter missing --level sequential", "there is no keyspace"),
-        ("drop default --yes", "cannot be deleted"),
-        ("drop team", "not confirmed"),
-        ("undelete missing", "no dropped keyspace"),
+        ("delete default --yes", "cannot be deleted"),
+        ("delete team", "not confirmed"),
+        ("undelete missing", "no deleted keyspace"),
     ] {
         check(cluster, line, 1, reason);
     }
@@ -145,18 +145,18 @@ fn apply(cluster: &Cluster) {
     );
 }
 
-fn drop_and_undrop(cluster: &Cluster) {
+fn delete_and_undelete(cluster: &Cluster) {
     let id = show(cluster, "team")["id"].to_string();
     let has_tables = |at: usize| cluster[at].data.join("tables").join(&id).exists();
-    answered(cluster, "drop team", "team\n", 0, "deleted in 24 h");
-    check(cluster, "list", 0, "dropped, purged in 24 h");
+    answered(cluster, "delete team", "team\n", 0, "deleted in 24 h");
+    check(cluster, "list", 0, "deleted, purged in 24 h");
     (0..NODES).for_each(|at| expect(cluster, at, 5, "GET first", "Error"));
     assert!((0..NODES).all(has_tables));
     check(cluster, "undelete team", 0, "serves clients again");
     (0..NODES).for_each(|at| expect(cluster, at, 5, "GET first", "one"));
-    check(cluster, "drop team --keep 0s --yes", 0, "the nodes delete its data");
+    check(cluster, "delete team --keep 0s --yes", 0, "the nodes delete its data");
     wait_until("the tables are deleted", || !(0..NODES).any(has_tables));
-    check(cluster, "undelete team", 1, "no dropped keyspace");
+    check(cluster, "undelete team", 1, "no deleted keyspace");
 }
 
 #[test]

@@ -227,8 +227,8 @@ fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
     for level in ["linearizable", "eventual", "causal"] {
         check(&cluster, &format!("keyspace delete {level} --yes"), 0, "");
     }
-    check(&cluster, &remove, 1, "the dropped keyspace \"linearizable\"");
-    check(&cluster, &remove, 1, "the dropped keyspace \"eventual\"");
+    check(&cluster, &remove, 1, "the deleted keyspace \"linearizable\"");
+    check(&cluster, &remove, 1, "the deleted keyspace \"eventual\"");
     check(&cluster, &format!("{remove} --force"), 1, "\"causal\"");
 }
 

@@ -198,7 +198,7 @@ async fn try_routes(world: &World, token: &str) {
         "NAME",
         "NAME-cache",
         "NAME/alter",
-        "NAME/drop",
+        "NAME/delete",
         "NAME/copy",
         "NAME-cache/keys/k",
         "NAME-cache/commands",

@@ -132,7 +132,7 @@ async fn home<'a>(call: &Rpc, user: &'a User) -> Result<&'a str, Status> {
         sync_catalog(call).await?;
     }
     find().ok_or_else(|| {
-        let text = "this user has no home keyspace with etcd keys, or it was dropped: `quorate user show` shows the homes";
+        let text = "this user has no home keyspace with etcd keys, or it was deleted: `quorate user show` shows the homes";
         declare(RefusalCause::NoKeyspace, Status::failed_precondition(text))
     })
 }

@@ -323,8 +323,8 @@ impl Rpc {
         self.principal.by(self.server.default_keyspace().keyspace.local_view().auth())
     }
 
-    /// Converts between the id of a write session in its keyspace and the one that clients see. After a drop, a client
-    /// must not continue the session of another one.
+    /// Converts between the id of a write session in its keyspace and the one that clients see. After a deletion, a
+    /// client must not continue the session of another one.
     fn mapped(&self, session: SessionId) -> SessionId {
         SessionId(session.0 ^ u64::from(self.served.keyspace.id().keyspace().0) << 32)
     }

@@ -126,7 +126,7 @@ fn failure_status(failure: RequestFailure, leader_changed: bool) -> Status {
             (Code::Unavailable, "this member's data differs from the leader's, so it serves nothing")
         }
         // The next attempt finds the keyspace that has the name now, or learns that there is none.
-        RequestFailure::NoKeyspace => (Code::Unavailable, "the keyspace was dropped, so nothing was done"),
+        RequestFailure::NoKeyspace => (Code::Unavailable, "the keyspace was deleted, so nothing was done"),
         RequestFailure::ReadOnly => {
             (Code::FailedPrecondition, "the keyspace is read-only, so nothing was done")
         }

@@ -35,7 +35,7 @@ struct Drivers {
     by_keyspace: Mutex<BTreeMap<String, (Tenure, Driver)>>,
 }
 
-/// The id of a keyspace, and how often it has returned after a drop. It may have missed what happened to
+/// The id of a keyspace, and how often it has returned after a deletion. It may have missed what happened to
 /// the copies of its sagas, so it counts as another store.
 type Tenure = (GroupId, u32);
 

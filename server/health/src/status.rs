@@ -462,7 +462,7 @@ pub struct MemoryStatus {
     pub max_bytes: Option<u64>,
     /// Whether it refuses Redis writes because of `maxmemory`.
     pub is_full: bool,
-    /// The Redis data of all keyspaces, including dropped ones.
+    /// The Redis data of all keyspaces, including deleted ones.
     pub data_bytes: u64,
     /// The newest log entries, the write buffers and the block cache.
     pub storage_bytes: u64,

@@ -1,5 +1,5 @@
 // @ts-check
-// Creates and drops keyspaces on the page with the data.
+// Creates and deletes keyspaces on the page with the data.
 
 import { Refused, attempt, call } from "./api.js";
 import { find } from "./draw.js";
@@ -36,11 +36,11 @@ export function manage(selected, show) {
     await show(created.name);
     return `Created keyspace ${created.name}.${behind(created)}`;
   });
-  onSubmit("drop-keyspace", async () => {
+  onSubmit("delete-keyspace", async () => {
     const { name, id } = selected();
-    if (value("drop-name") !== name) throw new Refused(`Nothing was changed. To drop the selected keyspace, type its name: ${name}`);
-    const dropped = await call(`/v1/keyspaces/${name}/drop?id=${id}`, {});
+    if (value("delete-name") !== name) throw new Refused(`Nothing was changed. To delete the selected keyspace, type its name: ${name}`);
+    const deleted = await call(`/v1/keyspaces/${name}/delete?id=${id}`, {});
     await show("default");
-    return `Dropped keyspace ${name}. For a day, "quorate keyspace undelete ${name}" restores it.${behind(dropped)}`;
+    return `Deleted keyspace ${name}. For a day, "quorate keyspace undelete ${name}" restores it.${behind(deleted)}`;
   });
 }

@@ -1,5 +1,5 @@
 //! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `convert`, `copy`, `split`,
-//! `drop` and `undrop`.
+//! `delete` and `undelete`.
 //!
 //! Only root may change the catalog. A tenant sees its own keyspaces, and every other user all of them. A change
 //! responds with the state of its keyspace. The status is 202 as long as a member may still act as before a
@@ -36,11 +36,11 @@ use std::time::{Duration, Instant};
 
 /// How long a split waits for current reports of the replicas. Members renew theirs each second.
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a dropped keyspace keeps its data by default.
-const KEEP_S: u64 = quorate_control::jobs::DROPPED_KEPT_S;
+/// How long a deleted keyspace keeps its data by default.
+const KEEP_S: u64 = quorate_control::jobs::DELETED_KEPT_S;
 const KEEP_MAX_S: u64 = 30 * KEEP_S;
 const REQUEST_LEN_MAX_BYTES: usize = 4 << 10;
-/// In this time, a continuous backup gets the last writes of a dropped keyspace.
+/// In this time, a continuous backup gets the last writes of a deleted keyspace.
 const BACKUP_KEEP_S: u64 = 10;
 
 /// The response to `GET /v1/keyspaces`.
@@ -48,7 +48,7 @@ const BACKUP_KEEP_S: u64 = 10;
 pub struct KeyspaceList {
     /// Those that serve clients, sorted by name.
     pub keyspaces: Vec<KeyspaceInfo>,
-    /// Those that are being created or were dropped, oldest first.
+    /// Those that are being created or were deleted, oldest first.
     pub hidden: Vec<KeyspaceInfo>,
 }
 
@@ -64,7 +64,7 @@ pub struct KeyspaceInfo {
     /// It changes when a job replaces the data, and is never used again.
     pub id: u32,
     pub state: KeyspacePhase,
-    /// The Unix time in seconds at which it is purged, if it is dropped.
+    /// The Unix time in seconds at which it is purged, if it is deleted.
     pub until_s: Option<u64>,
     pub declaration: Keyspace,
     /// The numbers of its shards.
@@ -85,7 +85,7 @@ pub struct KeyspaceInfo {
 pub enum KeyspacePhase {
     Creating,
     Serving,
-    Dropped,
+    Deleted,
     Purged,
 }
 
@@ -101,7 +101,7 @@ impl KeyspaceList {
             let (state, until_s) = match state {
                 KeyspaceState::Creating => (KeyspacePhase::Creating, None),
                 KeyspaceState::Serving => (KeyspacePhase::Serving, None),
-                KeyspaceState::Dropped { until_s } => (KeyspacePhase::Dropped, Some(until_s)),
+                KeyspaceState::Deleted { until_s } => (KeyspacePhase::Deleted, Some(until_s)),
                 KeyspaceState::Purged => (KeyspacePhase::Purged, None),
             };
             KeyspaceInfo {
@@ -224,8 +224,8 @@ pub(super) async fn respond(
     let info = match action {
         Action::AlterKeyspace => alter(server, target, &parse(&body)?).await,
         Action::SplitKeyspace => split(server, target, parse(&body)?).await,
-        Action::DropKeyspace => drop_keyspace(server, &list, target, parse(&body)?).await,
-        Action::UndropKeyspace => undrop(server, &list, target, parse(&body)?).await,
+        Action::DeleteKeyspace => delete_keyspace(server, &list, target, parse(&body)?).await,
+        Action::UndeleteKeyspace => undelete(server, &list, target, parse(&body)?).await,
         Action::ListKeyspaces
         | Action::GetKeyspace
         | Action::CreateKeyspace
@@ -367,20 +367,20 @@ async fn split_needs_bytes(server: &Arc<Server>, keyspace: &Keyspace, parent: us
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
-struct DropOptions {
+struct DeleteOptions {
     #[schemars(range(max = KEEP_MAX_S))]
     keep_s: Option<u64>,
 }
 
-async fn drop_keyspace(
+async fn delete_keyspace(
     server: &Server,
     list: &KeyspaceList,
     Target { name, id }: Target<'_>,
-    DropOptions { keep_s }: DropOptions,
+    DeleteOptions { keep_s }: DeleteOptions,
 ) -> Result<KeyspaceInfo, Response> {
     let mut keep_s = keep_s.unwrap_or(KEEP_S);
     if keep_s > KEEP_MAX_S {
-        return Err(invalid("a dropped keyspace keeps its data for at most 30 days: choose a shorter time"));
+        return Err(invalid("a deleted keyspace keeps its data for at most 30 days: choose a shorter time"));
     }
     let found = list.iter().find(|keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id));
     let mut info = found.cloned().ok_or_else(|| refused(&not_found(name)))?;
@@ -393,7 +393,7 @@ async fn drop_keyspace(
         keep_s = keep_s.max(server.handle.backup_settings().map_or(0, |_| BACKUP_KEEP_S));
         let until_s = server.handle.unix_s() + keep_s;
         let change =
-            |all: &Declarations| target.find(all).map(|_| Change::Drop { name: name.into(), until_s });
+            |all: &Declarations| target.find(all).map(|_| Change::Delete { name: name.into(), until_s });
         let changed = server.handle.change_keyspace(change).await;
         info = current(server, changed)?.unwrap_or_else(|| purged(info));
     }
@@ -414,19 +414,19 @@ fn purged(was: KeyspaceInfo) -> KeyspaceInfo {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct UndropOptions {}
+struct UndeleteOptions {}
 
-async fn undrop(
+async fn undelete(
     server: &Server,
     list: &KeyspaceList,
     Target { name, id }: Target<'_>,
-    UndropOptions {}: UndropOptions,
+    UndeleteOptions {}: UndeleteOptions,
 ) -> Result<KeyspaceInfo, Response> {
     if list.keyspaces.iter().any(|keyspace| keyspace.name == name) {
-        let text = format!("keyspace {name:?} serves clients, so no dropped keyspace can get this name");
+        let text = format!("keyspace {name:?} serves clients, so no deleted keyspace can get this name");
         return Err(json_error(ErrorCode::Conflict, &text));
     }
-    let change = Change::Undrop { name: name.into(), id: id.map(quorate_types::GroupId) };
+    let change = Change::Undelete { name: name.into(), id: id.map(quorate_types::GroupId) };
     described(server, server.handle.change_keyspace(|_| Ok(change.clone())).await)
 }
 

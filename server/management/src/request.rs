@@ -45,7 +45,7 @@ pub(crate) fn refused(refusal: &ChangeRefusal) -> Response {
         | ChangeRefusal::Unconfirmed { .. }
         | ChangeRefusal::OnlyReplaced { .. }
         | ChangeRefusal::SameLineage { .. } => ErrorCode::Conflict,
-        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDropped { .. } => ErrorCode::KeyspaceNotFound,
+        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDeleted { .. } => ErrorCode::KeyspaceNotFound,
         ChangeRefusal::Unreadable(_) => ErrorCode::Unavailable,
         _ => ErrorCode::InvalidRequest,
     };
@@ -73,7 +73,7 @@ fn refused_members(refusal: MemberRefusal) -> Response {
     json_error(ErrorCode::Conflict, &text)
 }
 
-/// Rights name their keyspace, so those of a dropped one would open the next one with this name.
+/// Rights name their keyspace, so those of a deleted one would open the next one with this name.
 pub(crate) fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response> {
     let view = server.handle.default_keyspace().local_view();
     let users = view.auth().users().filter(|(_, user)| user.homes.contains(name));

@@ -27,7 +27,7 @@ pub enum CommandFailure {
     OverQuota(OverQuota),
     /// The requests of this user need more than its share of the memory. Nothing was done.
     TooManyArguments,
-    /// The keyspace was dropped during the command. Nothing was done.
+    /// The keyspace was deleted during the command. Nothing was done.
     KeyspaceReplaced,
     /// The user may not use this keyspace, or it does not exist. Nothing was done.
     KeyspaceNotPermitted,
@@ -64,7 +64,7 @@ impl fmt::Display for CommandFailure {
                 "CLUSTERDOWN this node reaches fewer nodes than the keyspace declares, or the client demands, so nothing was done: try again, or use another node"
             }
             CommandFailure::Failed(RequestFailure::NoKeyspace) => {
-                "ERR no keyspace has this database or this name, so nothing was done: `quorate keyspace list` shows the keyspaces, also dropped ones"
+                "ERR no keyspace has this database or this name, so nothing was done: `quorate keyspace list` shows the keyspaces, also deleted ones"
             }
             CommandFailure::Failed(RequestFailure::ReadOnly) => "READONLY the keyspace is read-only, so nothing was done",
             CommandFailure::Failed(RequestFailure::Fenced) => {
@@ -111,7 +111,7 @@ impl fmt::Display for CommandFailure {
                 "OOM nothing was done: this user has no memory left for so many arguments: send fewer at once"
             }
             CommandFailure::KeyspaceReplaced => {
-                "TRYAGAIN the keyspace was dropped, so nothing was done: try again"
+                "TRYAGAIN the keyspace was deleted, so nothing was done: try again"
             }
             CommandFailure::KeyspaceNotPermitted => "NOPERM this user has no permissions in a keyspace with this name",
             CommandFailure::KeyNotPermitted => {

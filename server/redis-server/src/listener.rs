@@ -100,7 +100,7 @@ pub async fn serve<S: Store>(
 }
 
 /// Ends the connections that a long outage makes useless, so that their clients look for another node. Also ends those
-/// that wait for messages of a keyspace that was dropped.
+/// that wait for messages of a keyspace that was deleted.
 fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages<(Homes, u16)>) {
     let now = Instant::now();
     let timeout = port.config.outage_timeout;

@@ -63,9 +63,9 @@ quorate_types::named! {
         Caches = "a cached value is invalidated when it changes",
         /// The histories of the clients satisfy the declared consistency level.
         History = "the results of all clients satisfy the declared consistency level",
-        /// No member serves a keyspace whose drop is complete, or returns to a catalog before the one that it has
+        /// No member serves a keyspace whose deletion is complete, or returns to a catalog before the one that it has
         /// confirmed. A purged keyspace leaves no tables, and its id is never used again.
-        Catalog = "a dropped keyspace serves nobody, and a purged one is gone for good",
+        Catalog = "a deleted keyspace serves nobody, and a purged one is gone for good",
         /// Every request ends by its deadline, and a healed cluster serves requests.
         Liveness = "requests end by their deadline, and a healed cluster serves requests",
         /// If the only fault is a broken link between two nodes, no request waits or fails 3 s later.

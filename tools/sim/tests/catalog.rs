@@ -18,9 +18,9 @@ redis = { level = "sequential" }
 catalog = [
   { at_us = 1000000, node = 1, keyspace = "redis", change = "create" },
   { at_us = 2000000, node = 2, keyspace = "redis", change = { alter = { level = "linearizable" } } },
-  { at_us = 2500000, node = 3, keyspace = "redis", change = { drop = { keep_s = 60 } } },
-  { at_us = 3000000, node = 1, keyspace = "redis", change = "undrop" },
-  { at_us = 3500000, node = 2, keyspace = "redis", change = { drop = { keep_s = 0 } } },
+  { at_us = 2500000, node = 3, keyspace = "redis", change = { delete = { keep_s = 60 } } },
+  { at_us = 3000000, node = 1, keyspace = "redis", change = "undelete" },
+  { at_us = 3500000, node = 2, keyspace = "redis", change = { delete = { keep_s = 0 } } },
   { at_us = 4500000, node = 3, keyspace = "redis", change = "create" },
 ]
 operations = [
@@ -43,9 +43,9 @@ fn a_keyspace_serves_clients_only_while_it_exists() {
     assert_eq!((outcome.counts.done, outcome.counts.failed, outcome.counts.unknown), (2, 3, 0));
     for (point, count) in [
         ("sim: a keyspace was created while the cluster ran", 2),
-        // Each node does so for the alter, and for the undrop.
+        // Each node does so for the alter, and for the undeletion.
         ("sim: a node passed a new declaration to its shards", 6),
-        ("sim: a dropped keyspace was restored", 1),
+        ("sim: a deleted keyspace was restored", 1),
         ("sim: a node closed the shards of a purged keyspace", 3),
     ] {
         assert_eq!(outcome.coverage.get(point), Some(&count), "{point}");
@@ -78,9 +78,13 @@ fn guarantees_hold_while_keyspaces_change() {
 fn minimizing_keeps_only_the_necessary_changes() {
     let violation = Violation { invariant: Invariant::Catalog, description: String::new(), at: Time(0) };
     let mut fails = |scenario: &Scenario| {
-        scenario.catalog.iter().any(|planned| planned.change == ChangeKind::Undrop).then(|| violation.clone())
+        scenario
+            .catalog
+            .iter()
+            .any(|planned| planned.change == ChangeKind::Undelete)
+            .then(|| violation.clone())
     };
     let shrunk = shrink::shrink(life(), Invariant::Catalog, &mut fails, &Options::default(), &mut |_| {});
-    let left = KeyspaceChange { at_us: 0, node: 1, keyspace: Keyspace::Redis, change: ChangeKind::Undrop };
+    let left = KeyspaceChange { at_us: 0, node: 1, keyspace: Keyspace::Redis, change: ChangeKind::Undelete };
     assert_eq!(shrunk.expect("it fails").scenario.catalog, [left]);
 }

@@ -344,8 +344,8 @@ const HUNTS: &[Hunt] = &[
     with_changes(bugs::OLD_LEVEL_KEPT, 50),
     with_changes(bugs::DECLARATION_IGNORED, 50),
     Hunt { catalog: true, faults: PARTITIONS, ..on_replicas(bugs::STRICT_QUORUM_UNAWAITED, 800) },
-    with_changes(bugs::DROP_UNAWAITED, 50),
-    with_changes(bugs::DROPPED_DATA_DELETED, 50),
+    with_changes(bugs::DELETE_UNAWAITED, 50),
+    with_changes(bugs::DATA_PURGED_EARLY, 50),
     with_changes(bugs::PURGED_TABLES_KEPT, 50),
     with_changes(bugs::KEYSPACE_ID_REUSED, 50),
 ];

@@ -50,11 +50,11 @@ async fn invalid_paths_and_options_are_refused() {
     };
     check("GET /v1/keyspaces/my-carts/unknown", 404).await;
     check("GET /v1/keyspaces/missing", 404).await;
-    check("GET /v1/keyspaces/my-carts/drop", 405).await;
-    check("POST /v1/keyspaces/my-carts/drop?keep_s=0", 400).await;
-    check("POST /v1/keyspaces/my-carts/drop?id=7", 404).await;
+    check("GET /v1/keyspaces/my-carts/delete", 405).await;
+    check("POST /v1/keyspaces/my-carts/delete?keep_s=0", 400).await;
+    check("POST /v1/keyspaces/my-carts/delete?id=7", 404).await;
     check("POST /v1/keyspaces/my-carts/alter?id=7", 409).await;
-    check("POST /v1/keyspaces/default/drop", 400).await;
+    check("POST /v1/keyspaces/default/delete", 400).await;
     check("POST /v1/keyspaces", 400).await;
     check("GET /v1/keyspaces/my-carts", 200).await;
     check("GET /v1/keyspaces/my-carts/keys/", 404).await;

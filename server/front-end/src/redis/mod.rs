@@ -133,7 +133,7 @@ impl Inner {
     }
 
     fn usage(&self) -> Vec<ShardUsage> {
-        // Dropped keyspaces need memory, too.
+        // Deleted keyspaces need memory, too.
         let keyspaces = self.handle.hosted_keyspaces().filter(|keyspace| keyspace.data() == Data::Redis);
         keyspaces.flat_map(|keyspace| keyspace.redis_usage().collect::<Vec<_>>()).collect()
     }

@@ -115,7 +115,7 @@ fn no_good_copy(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Findin
     Some(match damage {
         ReplicaDamage::File => finding
             .impact("Reads of damaged etcd keys fail. Redis data is served from memory, but only until the nodes restart.")
-            .fix(format!("quorate keyspace copy {name} {name}-saved"), "saves Redis data. Restore etcd keys from a backup. Then drop the damaged keyspace"),
+            .fix(format!("quorate keyspace copy {name} {name}-saved"), "saves Redis data. Restore etcd keys from a backup. Then delete the damaged keyspace"),
         ReplicaDamage::LastBatch | ReplicaDamage::Entries => finding
             .impact("Its requests fail. Nothing was deleted.")
             .fix(ACCEPT_LOSS, format!("gives up the writes from the damage on. On each damaged node: {ONCE}")),

@@ -25,7 +25,7 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
         out.push(
             finding
                 .impact("All its requests fail.")
-                .fix("quorate keyspace list", "as root: also shows dropped keyspaces"),
+                .fix("quorate keyspace list", "as root: also shows deleted keyspaces"),
         );
     }
     out.extend(keyspaces.iter().filter_map(of_clients));
@@ -57,7 +57,7 @@ fn of_clients(keyspace: &Keyspace<'_>) -> Option<Finding> {
     };
     Some(match main.cause {
         RefusalCause::NoKeyspace => finding("")
-            .fix("quorate keyspace list", "also shows dropped keyspaces: restore it, or stop its clients"),
+            .fix("quorate keyspace list", "also shows deleted keyspaces: restore it, or stop its clients"),
         _ => finding(&format!(" to {}", keyspace.name))
             .keyspace(keyspace.name)
             .fix("curl -s http://NODE:2379/metrics | grep client_error", "shows the commands"),

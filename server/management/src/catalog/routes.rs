@@ -1,7 +1,7 @@
 //! The routes of the catalog.
 
 use super::transfer::{Conversion, ConvertRequest, CopyRequest};
-use super::{DropOptions, KeyspaceInfo, KeyspaceList, SplitOptions};
+use super::{DeleteOptions, KeyspaceInfo, KeyspaceList, SplitOptions};
 use crate::jobs::JobInfo;
 use quorate_http::{Content, ErrorCode, Operation, Parameter, Routes, Topic, Values, json_of};
 use quorate_node::declaration::{Keyspace, Settings};
@@ -15,8 +15,8 @@ pub enum Action {
     SplitKeyspace,
     ConvertKeyspace,
     CopyKeyspace,
-    DropKeyspace,
-    UndropKeyspace,
+    DeleteKeyspace,
+    UndeleteKeyspace,
 }
 
 const NAME: Parameter = Parameter::path("keyspace", "prices", "The name of the keyspace");
@@ -88,10 +88,10 @@ pub const ROUTES: Routes<Action> = Routes {
                 .responses(&[(202, json_of::<JobInfo>())]),
         ),
         (
-            Action::DropKeyspace,
-            change("/v1/keyspaces/{keyspace}/drop", "Drop a keyspace")
-                .optional_body(json_of::<DropOptions>(), r#"{"keep_s": 3600}"#),
+            Action::DeleteKeyspace,
+            change("/v1/keyspaces/{keyspace}/delete", "Delete a keyspace")
+                .optional_body(json_of::<DeleteOptions>(), r#"{"keep_s": 3600}"#),
         ),
-        (Action::UndropKeyspace, change("/v1/keyspaces/{keyspace}/undrop", "Restore a dropped keyspace")),
+        (Action::UndeleteKeyspace, change("/v1/keyspaces/{keyspace}/undelete", "Restore a deleted keyspace")),
     ],
 };

@@ -17,7 +17,7 @@ pub struct Manifest {
 
 layout! { struct Manifest = 1 { shards } }
 
-/// What a backup has of a keyspace. The cluster may have dropped or renamed it since.
+/// What a backup has of a keyspace. The cluster may have deleted or renamed it since.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ArchivedKeyspace {
     /// The newest one.

@@ -4,7 +4,7 @@
 //! or wake up much later.
 //!
 //! **Idea:** every node runs a [`Controller`]. It reads the metadata of the cluster, and proposes the next change. On
-//! the leader of the default keyspace, it also marks dead members, moves shards, purges dropped keyspaces and runs the
+//! the leader of the default keyspace, it also marks dead members, moves shards, purges deleted keyspaces and runs the
 //! [`jobs`].
 //!
 //! **Invariant:** each change of the catalog names the version that it was planned against. So a controller that was

@@ -1,4 +1,4 @@
-//! Deletes the data of keyspaces that have been dropped for long enough.
+//! Removes the data of keyspaces that have been deleted for long enough.
 //!
 //! **Invariant:** in a cluster with a continuous backup, the data from before a conversion stays until the backup has
 //! all new shards. A wall clock that jumps ahead purges nothing: the time must also pass on the steady clock of the
@@ -19,16 +19,17 @@ const KEPT_MAX_S: u64 = u32::MAX as u64;
 
 #[derive(Default)]
 pub(crate) struct Purges {
-    /// When each drop is due by the steady clock. A drop is named by its keyspace and its time on the wall clock.
+    /// When each deletion is due by the steady clock. A deletion is named by its keyspace and its time on the wall
+    /// clock.
     due_at: BTreeMap<(GroupId, u64), Time>,
 }
 
 impl Purges {
-    /// Notes new drops, and returns the keyspaces that are due by both clocks.
+    /// Notes new deletions, and returns the keyspaces that are due by both clocks.
     fn due(&mut self, now: Time, cluster: &Cluster<'_>) -> Vec<GroupId> {
         let known = std::mem::take(&mut self.due_at);
         for (id, entry) in &cluster.metadata.catalog.keyspaces {
-            let KeyspaceState::Dropped { until_s } = entry.state else { continue };
+            let KeyspaceState::Deleted { until_s } = entry.state else { continue };
             let left = match cluster.unix_s().saturating_sub(until_s) {
                 ..=OVERDUE_S => {
                     Duration::from_secs(until_s.saturating_sub(cluster.unix_s() + 1).min(KEPT_MAX_S))
@@ -41,8 +42,8 @@ impl Purges {
         due.map(|((id, _), _)| *id).collect()
     }
 
-    /// Proposes the next purge. An undrop that comes first wins. Returns whether one waits for reports that `survey`
-    /// lacks.
+    /// Proposes the next purge. An undeletion that comes first wins. Returns whether one waits for reports that
+    /// `survey` lacks.
     pub fn step(&mut self, now: Time, cluster: &Cluster<'_>, survey: &Survey, out: &mut Vec<Effect>) -> bool {
         let catalog = &cluster.metadata.catalog;
         let due = self.due(now, cluster);
@@ -51,9 +52,9 @@ impl Purges {
         }
         let Ok(declared) = Declarations::of_catalog(catalog) else { return false };
         let is_archived = |shard: &GroupId| survey.values().any(|report| report.archived.contains(shard));
-        for dropped in declared.hidden().iter().filter(|hidden| due.contains(&hidden.keyspace.id)) {
-            if !cluster.has_backup || successors(&declared, dropped).iter().all(is_archived) {
-                let planned = Change::Purge { id: dropped.keyspace.id }.plan(&cluster.metadata, cluster.me);
+        for deleted in declared.hidden().iter().filter(|hidden| due.contains(&hidden.keyspace.id)) {
+            if !cluster.has_backup || successors(&declared, deleted).iter().all(is_archived) {
+                let planned = Change::Purge { id: deleted.keyspace.id }.plan(&cluster.metadata, cluster.me);
                 // A job can hold its name.
                 let Some(change) = planned.ok().and_then(|planned| planned.change) else { continue };
                 out.push(Effect::Propose { command: change.into(), notice: None });
@@ -65,8 +66,8 @@ impl Purges {
 }
 
 /// The shards that have replaced a keyspace, as a backup names them.
-fn successors(declared: &Declarations, dropped: &Hidden) -> Vec<GroupId> {
-    match declared.iter().find(|serving| serving.lineage() == dropped.keyspace.lineage()) {
+fn successors(declared: &Declarations, deleted: &Hidden) -> Vec<GroupId> {
+    match declared.iter().find(|serving| serving.lineage() == deleted.keyspace.lineage()) {
         Some(serving) if serving.level.has_leader() => serving.shards(),
         // One snapshot has all of its shards.
         Some(serving) => vec![serving.id],

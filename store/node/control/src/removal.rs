@@ -70,7 +70,7 @@ impl<'a> Removal<'a> {
         let mut silent = BTreeSet::new();
         let mut copying = None;
         let declarations = &self.cluster.declarations;
-        // A dropped keyspace counts, because it can be restored.
+        // A deleted keyspace counts, because it can be restored.
         for declared in declarations.hosted() {
             let mut numbers = Vec::new();
             for number in declared.shard_map().numbers.iter() {
@@ -89,7 +89,7 @@ impl<'a> Removal<'a> {
                     None => {}
                 }
             }
-            let state = if declarations.get(&declared.name) == Some(declared) { "" } else { "the dropped " };
+            let state = if declarations.get(&declared.name) == Some(declared) { "" } else { "the deleted " };
             affected
                 .extend((!numbers.is_empty()).then(|| format!("{state}{}", describe(declared, &numbers))));
         }

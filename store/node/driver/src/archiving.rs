@@ -344,7 +344,7 @@ impl Session<'_> {
     }
 
     async fn read_rows(&self, id: GroupId, is_first: bool) -> Result<Outcome, String> {
-        let keyspace = self.node.hosted_keyspace(id).ok_or("a keyspace was dropped during its snapshot")?;
+        let keyspace = self.node.hosted_keyspace(id).ok_or("a keyspace was deleted during its snapshot")?;
         let mut rows = self.rows.take().filter(|_| !is_first).unwrap_or_else(|| rows_of(keyspace.clone()));
         let step = rows.recv().await.unwrap_or(Err(BackupFailure::RowsGone));
         self.rows.replace(Some(rows));

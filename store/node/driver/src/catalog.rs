@@ -113,7 +113,7 @@ impl Handle {
         Some(Keyspace::new(&self.inner, self.inner.registry.load().keyspaces.get(&id)?))
     }
 
-    /// All keyspaces that have shards on this node, by id. Reserved and dropped ones refuse requests.
+    /// All keyspaces that have shards on this node, by id. Reserved and deleted ones refuse requests.
     pub fn hosted_keyspaces(&self) -> impl Iterator<Item = Keyspace> + use<> {
         let registry = self.inner.registry.load();
         registry
@@ -159,7 +159,7 @@ impl Handle {
     }
 
     /// The names of the members that have not confirmed a change of keyspace `id` that needs all of them: a stronger
-    /// guarantee or a drop. They may still act as before it.
+    /// guarantee or a deletion. They may still act as before it.
     #[must_use]
     pub fn awaited_members_of(&self, id: GroupId) -> Vec<String> {
         awaited_members(self.default_keyspace().local_view().members(), id)

@@ -26,7 +26,8 @@ const HELD_PAUSE: Duration = Duration::from_millis(100);
 /// A keyspace on a running node. Functions that concern a single shard, such as the status, use the first one or the
 /// one that [`Keyspace::route`] or [`Keyspace::shards`] has selected.
 ///
-/// It follows changes of its declaration. After a drop, an undo or a conversion, it is [retired](Keyspace::is_retired).
+/// It follows changes of its declaration. After a deletion, an undo or a conversion, it is
+/// [retired](Keyspace::is_retired).
 #[derive(Clone)]
 pub struct Keyspace {
     pub(crate) node: Arc<HandleInner>,

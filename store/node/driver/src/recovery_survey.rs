@@ -59,7 +59,7 @@ impl Handle {
         }
     }
 
-    /// What this node stores, dropped keyspaces included, and how much more it can take.
+    /// What this node stores, deleted keyspaces included, and how much more it can take.
     fn capacity(&self) -> Capacity {
         let mut shard_bytes = BTreeMap::new();
         let mut evictable_bytes = 0;

@@ -115,7 +115,7 @@ async fn a_lost_log_is_detected() {
     assert!(error.contains("the log is missing"), "the log is also required without tables: {error}");
 }
 
-/// Every kind of keyspace keeps its data without the file, and while it is dropped. A purge deletes its files.
+/// Every kind of keyspace keeps its data without the file, and while it is deleted. A purge deletes its files.
 #[tokio::test]
 async fn keyspaces_follow_the_catalog() {
     const KEYSPACES: [(&str, &str); 4] = [
@@ -146,24 +146,24 @@ async fn keyspaces_follow_the_catalog() {
     for (name, more) in KEYSPACES {
         let declared = Keyspace::parse_all(&format!("keyspace = [{{ name = '{name}', {more} }}]"));
         let declared = declared.expect("valid").remove(0);
-        let drop = |_: &Declarations| Ok(Change::Drop { name: name.to_owned(), until_s: u64::MAX });
+        let delete = |_: &Declarations| Ok(Change::Delete { name: name.to_owned(), until_s: u64::MAX });
         let mut store = open();
         let id = store.handle().create_keyspace(&declared).await.expect("created").id;
         assert_eq!(count(&mut store, name).await, Reply::Integer(1), "{name}");
         let old = store.handle().keyspace(name).expect("it serves");
-        store.handle().change_keyspace(drop).await.expect("dropped");
+        store.handle().change_keyspace(delete).await.expect("deleted");
         assert!(old.is_retired() && store.handle().keyspace(name).is_none());
-        std::mem::drop(old);
+        drop(old);
         store.close().await;
 
         let mut store = open();
         store
             .handle()
-            .change_keyspace(|_| Ok(Change::Undrop { name: name.to_owned(), id: None }))
+            .change_keyspace(|_| Ok(Change::Undelete { name: name.to_owned(), id: None }))
             .await
-            .expect("undropped");
+            .expect("undeleted");
         assert_eq!((count(&mut store, name).await, spaces()), (Reply::Integer(2), 3), "{name}");
-        store.handle().change_keyspace(drop).await.expect("dropped");
+        store.handle().change_keyspace(delete).await.expect("deleted");
         store.handle().change_keyspace(|_| Ok(Change::Purge { id })).await.expect("purged");
         assert_eq!(spaces(), 2, "{name}");
         store.close().await;

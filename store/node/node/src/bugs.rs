@@ -79,7 +79,7 @@ quorate_types::bugs! {
     STRONGER_UNAWAITED, "stronger-unawaited", "A change to a stronger guarantee does not wait for all members.";
     OLD_LEVEL_KEPT, "old-level-kept", "A replica keeps serving reads at the level that its keyspace had before.";
     STRICT_QUORUM_UNAWAITED, "strict-quorum-unawaited", "A change from causal to eventual is complete while a member still acknowledges writes with too few copies.";
-    DROP_UNAWAITED, "drop-unawaited", "A drop does not wait for all members.";
+    DELETE_UNAWAITED, "delete-unawaited", "A deletion does not wait for all members.";
     // Repair.
     LEAVER_UNINFORMED, "leaver-uninformed", "A node that has just left a shard knows no leader for up to a second.";
     // Forced recovery.

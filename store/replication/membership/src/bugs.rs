@@ -4,7 +4,7 @@ quorate_types::bugs! {
     // Catalog.
     OLD_CATALOG_FOLLOWED, "old-catalog-followed", "A new member serves the keyspaces of old catalogs while it replays the log.";
     LATE_CATALOG_CHANGE, "late-catalog-change", "A change of the catalog is applied although another one came first.";
-    DROPPED_DATA_DELETED, "dropped-data-deleted", "A node deletes the tables of a keyspace that can still be undropped.";
+    DATA_PURGED_EARLY, "data-purged-early", "A node deletes the tables of a keyspace that can still be undeleted.";
     KEYSPACE_ID_REUSED, "keyspace-id-reused", "A new keyspace gets the id of one that was purged.";
     // Repair.
     MARKED_IN_OUTAGE, "marked-in-outage", "A member is marked as dead although a third of the members are silent.";

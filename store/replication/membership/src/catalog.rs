@@ -56,7 +56,7 @@ pub enum KeyspaceState {
     Creating,
     Serving,
     /// It serves nobody. Its data stays replicated until this time.
-    Dropped {
+    Deleted {
         until_s: u64,
     },
     /// Nodes delete its data.
@@ -88,7 +88,7 @@ impl Catalog {
     #[must_use]
     pub fn is_purged(&self, group: GroupId) -> bool {
         let owner = self.keyspaces.range(..=group).next_back().filter(|(id, entry)| {
-            bug!(DROPPED_DATA_DELETED, return entry.state == KeyspaceState::Serving);
+            bug!(DATA_PURGED_EARLY, return entry.state == KeyspaceState::Serving);
             entry.state != KeyspaceState::Purged && group.keyspace() == id.keyspace()
         });
         self.has_had(group) && owner.is_none()

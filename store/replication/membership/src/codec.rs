@@ -44,7 +44,7 @@ layout! {
     enum KeyspaceState: "keyspace state" {
         1 = Creating,
         2 = Serving,
-        3 = Dropped { until_s },
+        3 = Deleted { until_s },
         4 = Purged,
     }
     struct GroupPlacement { replication_factor, leader, nodes, learners }
@@ -120,7 +120,7 @@ mod tests {
             splitting: None,
             gate: crate::Gate::default(),
             declaration: "d".to_owned(),
-            state: KeyspaceState::Dropped { until_s: 9 },
+            state: KeyspaceState::Deleted { until_s: 9 },
             shards: 4,
             has_leader: true,
             is_placeable: false,

@@ -293,7 +293,7 @@ async function editsWithoutLeader(data) {
   deepEqual([await redis("HVALS", "document"), await redis("TTL", "document") > 0], [["a\r\nc"], true]);
 }
 
-async function createsAndDrops(data) {
+async function createsAndDeletes(data) {
   const submit = async (form, fields, text) => {
     for (const [id, value] of Object.entries(fields)) await data.fill(`#${id}`, value);
     await data.page.$eval(`#${form} button`, (button) => button.click());
@@ -303,10 +303,10 @@ async function createsAndDrops(data) {
   await data.page.$eval("#manage", (details) => { details.open = true; });
   await submit("create-keyspace", { "new-name": "team", "new-level": "causal" }, "level causal needs");
   await submit("create-keyspace", { "new-data": "redis", "new-select": "9" }, "Created keyspace team.");
-  await submit("drop-keyspace", { "drop-name": "cart" }, "Nothing was changed");
+  await submit("delete-keyspace", { "delete-name": "cart" }, "Nothing was changed");
   deepEqual(await state(), "serving");
-  await submit("drop-keyspace", { "drop-name": "team" }, "Dropped keyspace team.");
-  deepEqual(await state(), "dropped");
+  await submit("delete-keyspace", { "delete-name": "team" }, "Deleted keyspace team.");
+  deepEqual(await state(), "deleted");
 }
 
 async function showsOnePrefix(data) {
@@ -486,7 +486,7 @@ async function main(browser) {
   for (const check of [editsEtcdKeys, editsRedisKeys, keepsValues, asksBeforeDeleting, searchesAllKeys, editsWithoutLeader]) await check(data);
   await showsFindings(browser, single);
   await data.page.bringToFront();
-  await createsAndDrops(data);
+  await createsAndDeletes(data);
   await protect(single);
   await showsOnePrefix(data);
   await data.page.close();

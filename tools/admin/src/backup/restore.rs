@@ -150,7 +150,7 @@ impl Args {
                 "keyspace {name} exists, so nothing was changed: choose a new name for --as, or use --in-place"
             ))),
             None if self.in_place => Err(Failure::new(format!(
-                "there is no keyspace {name}: restore a dropped one with --as {name}"
+                "there is no keyspace {name}: restore a deleted one with --as {name}"
             ))),
             found => Ok(found.map(declaration_of)),
         }
@@ -287,7 +287,7 @@ impl Args {
                 "keyspace {name} has Redis data, which has no revisions: use --at"
             )));
         }
-        // A keyspace that was created after a drop has started anew. In place, only its own revisions can be meant.
+        // A keyspace that was created after a deletion has started anew. In place, only its own revisions can be meant.
         keyspaces.retain(|keyspace| present.is_none_or(|present| present.id == keyspace.declaration.id));
         keyspaces.reverse();
         for keyspace in keyspaces {

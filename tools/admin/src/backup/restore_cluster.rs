@@ -20,7 +20,7 @@ use quorate_types::{RowHash, StateHash};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-const LEFT_BEHIND: &str = "the settings of the nodes, jobs, and dropped keyspaces";
+const LEFT_BEHIND: &str = "the settings of the nodes, jobs, and deleted keyspaces";
 
 /// Create the data directory of one node of a new cluster, with all users and keyspaces
 #[derive(clap::Args, Debug)]

@@ -21,7 +21,7 @@ use std::path::PathBuf;
   quorate keyspace apply keyspaces.toml --dry-run
   quorate keyspace apply /etc/quorate/quorate.toml --yes
 
-The command checks the whole file, prints what would change and which guarantees get weaker, and asks. A setting that a declaration leaves out returns to its default. A keyspace that the file leaves out stays as it is: the command never drops one. You can repeat it.")]
+The command checks the whole file, prints what would change and which guarantees get weaker, and asks. A setting that a declaration leaves out returns to its default. A keyspace that the file leaves out stays as it is: the command never deletes one. You can repeat it.")]
 pub struct Args {
     /// A TOML file with `[[keyspace]]` declarations. It can have other settings of `quorate serve`
     file: PathBuf,

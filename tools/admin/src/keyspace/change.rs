@@ -31,7 +31,7 @@ pub struct Create {
     name: String,
     #[command(flatten)]
     settings: SettingFlags,
-    /// Create it although homes or permissions still name it, such as those of a dropped keyspace
+    /// Create it although homes or permissions still name it, such as those of a deleted keyspace
     #[arg(long)]
     keep_rights: bool,
 }
@@ -231,7 +231,7 @@ fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
   quorate keyspace delete carts
   quorate keyspace delete carts --keep 0s --yes
 
-Until its data is deleted, the keyspace uses memory and disk space, and `quorate keyspace undelete` restores it. With `--keep 0s`, the command also deletes the data of a keyspace that was dropped earlier.")]
+Until its data is purged, the keyspace uses memory and disk space, and `quorate keyspace undelete` restores it. With `--keep 0s`, the command also purges a keyspace that was deleted earlier.")]
 pub struct Delete {
     /// Name of the keyspace
     #[arg(value_parser = name)]
@@ -260,14 +260,14 @@ impl Delete {
         })?;
         let keep_s = self.keep.as_secs() + u64::from(self.keep.subsec_nanos() > 0);
         let is_repeated =
-            was.state == KeyspacePhase::Purged || was.state == KeyspacePhase::Dropped && keep_s > 0;
+            was.state == KeyspacePhase::Purged || was.state == KeyspacePhase::Deleted && keep_s > 0;
         if name == DEFAULT_KEYSPACE {
             return Err(refused(ChangeRefusal::Default));
         } else if !self.confirmation.yes && !is_repeated {
             let when = if keep_s == 0 { "now".to_owned() } else { format!("in {}", rounded(keep_s)) };
             let effect = match was.state {
-                KeyspacePhase::Dropped => {
-                    format!("The data of the dropped keyspace {name} is deleted {when}.")
+                KeyspacePhase::Deleted => {
+                    format!("The data of the deleted keyspace {name} is deleted {when}.")
                 }
                 _ => format!(
                     "Clients lose access to keyspace {name} with {}, and its data is deleted {when}.",
@@ -276,13 +276,13 @@ impl Delete {
             };
             self.confirmation.ask_for(name, &effect)?;
         }
-        let now = api.post(&format!("/{name}/drop?id={}", was.id), &json!({ "keep_s": keep_s })).await?;
+        let now = api.post(&format!("/{name}/delete?id={}", was.id), &json!({ "keep_s": keep_s })).await?;
         let done = if is_repeated {
-            format!("keyspace {name} was already dropped, so nothing has changed")
-        } else if self.id.is_some() && was.state == KeyspacePhase::Dropped {
-            format!("purged the dropped keyspace {name} with the id {}", was.id)
+            format!("keyspace {name} was already deleted, so nothing has changed")
+        } else if self.id.is_some() && was.state == KeyspacePhase::Deleted {
+            format!("purged the deleted keyspace {name} with the id {}", was.id)
         } else {
-            format!("dropped keyspace {name}")
+            format!("deleted keyspace {name}")
         };
         let data = if keep_s == 0 || now.state == KeyspacePhase::Purged {
             "the nodes delete its data".to_owned()
@@ -294,11 +294,11 @@ impl Delete {
             )
         };
         let is_other = |other: &&KeyspaceInfo| {
-            other.name == *name && other.id != was.id && other.state == KeyspacePhase::Dropped
+            other.name == *name && other.id != was.id && other.state == KeyspacePhase::Deleted
         };
         let others = list.iter().filter(is_other).filter(|_| keep_s == 0).map(|other| {
             format!(
-                "\nOther dropped data with this name stays. To delete it, too: quorate keyspace delete {name} --id {} --keep 0s",
+                "\nAnother deleted keyspace with this name keeps its data. To purge it, too: quorate keyspace delete {name} --id {} --keep 0s",
                 other.id
             )
         });
@@ -306,14 +306,14 @@ impl Delete {
     }
 }
 
-/// Serve a dropped keyspace again, with its data
+/// Serve a deleted keyspace again, with its data
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
   quorate keyspace undelete carts
 
-If several dropped keyspaces have this name, the command restores the one that was dropped last.")]
+If several deleted keyspaces have this name, the command restores the one that was deleted last.")]
 pub struct Undelete {
-    /// Name of the dropped keyspace
+    /// Name of the deleted keyspace
     #[arg(value_parser = name)]
     name: String,
     /// The keyspace with this id, such as the old data of a conversion. `quorate keyspace list` shows it
@@ -324,7 +324,7 @@ pub struct Undelete {
 impl Undelete {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let query = self.id.map(|id| format!("?id={id}")).unwrap_or_default();
-        let now = api.post(&format!("/{}/undrop{query}", self.name), &json!({})).await?;
+        let now = api.post(&format!("/{}/undelete{query}", self.name), &json!({})).await?;
         report(&format!("keyspace {} serves clients again", self.name), &now, json)
     }
 }

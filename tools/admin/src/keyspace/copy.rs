@@ -32,7 +32,7 @@ pub struct Args {
     to: String,
     #[command(flatten)]
     changes: Changes,
-    /// Create it although homes or permissions still name it, such as those of a dropped keyspace
+    /// Create it although homes or permissions still name it, such as those of a deleted keyspace
     #[arg(long)]
     keep_rights: bool,
     #[command(flatten)]

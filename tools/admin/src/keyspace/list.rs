@@ -10,7 +10,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// List the keyspaces, including dropped ones that still have their data
+/// List the keyspaces, including deleted ones that still have their data
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate keyspace list
@@ -91,7 +91,7 @@ impl Show {
 
 fn state(keyspace: &KeyspaceInfo) -> String {
     let state = match keyspace.state {
-        KeyspacePhase::Dropped => format!("dropped, purged in {}", time_left(keyspace)),
+        KeyspacePhase::Deleted => format!("deleted, purged in {}", time_left(keyspace)),
         KeyspacePhase::Serving if keyspace.splitting.is_some() => "serving, splitting".to_owned(),
         state => plain(&json!(state)),
     };
@@ -102,7 +102,7 @@ fn state(keyspace: &KeyspaceInfo) -> String {
     }
 }
 
-/// How long a dropped keyspace still keeps its data.
+/// How long a deleted keyspace still keeps its data.
 pub(super) fn time_left(keyspace: &KeyspaceInfo) -> String {
     let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     rounded(keyspace.until_s.unwrap_or_default().saturating_sub(now_s))

@@ -18,14 +18,14 @@ const SOON_ONE_OF: u64 = 4;
 const SOON_US: [(u64, Range); 2] = [(1, (0, 5_000)), (2, (5_000, 100_000))];
 /// The cluster starts without 1 of this many keyspaces.
 const LATER_ONE_OF: u64 = 4;
-/// 1 of this many keyspaces is dropped sometimes, and the durability of as many changes.
-const DROPPED_ONE_OF: u64 = 2;
+/// 1 of this many keyspaces is deleted sometimes, and the durability of as many changes.
+const DELETED_ONE_OF: u64 = 2;
 const DURABILITY_ONE_OF: u64 = 2;
-/// 1 of this many changes of such a keyspace is a drop.
-const DROP_ONE_OF: u64 = 3;
+/// 1 of this many changes of such a keyspace is a deletion.
+const DELETE_ONE_OF: u64 = 3;
 const KEEP_S: [(u64, u32); 3] = [(6, 86_400), (1, 1), (1, 0)];
-const AFTER_DROP: [(u64, ChangeKind); 3] =
-    [(6, ChangeKind::Undrop), (2, ChangeKind::Purge), (1, ChangeKind::Create)];
+const AFTER_DELETE: [(u64, ChangeKind); 3] =
+    [(6, ChangeKind::Undelete), (2, ChangeKind::Purge), (1, ChangeKind::Create)];
 const STALENESS_MS: Range = (1, 500);
 /// The seed of this module's random stream.
 const OWN: u64 = 0x6361_7461_6c6f_6721;
@@ -61,7 +61,7 @@ pub(super) fn limit_faults(scenario: &mut Scenario) {
 }
 
 fn changes(rng: &mut Rng, keyspace: Keyspace, scenario: &Scenario) -> Vec<KeyspaceChange> {
-    let is_dropped = rng.chance(1, DROPPED_ONE_OF);
+    let is_deleted = rng.chance(1, DELETED_ONE_OF);
     let changes_durability = rng.chance(1, DURABILITY_ONE_OF);
     // As after a purge, the keyspace does not exist.
     let mut last = if rng.chance(1, LATER_ONE_OF) { ChangeKind::Purge } else { ChangeKind::Create };
@@ -69,9 +69,9 @@ fn changes(rng: &mut Rng, keyspace: Keyspace, scenario: &Scenario) -> Vec<Keyspa
     let change = |at_us| {
         last = match last {
             ChangeKind::Purge => ChangeKind::Create,
-            ChangeKind::Drop { .. } => weighted(rng, &AFTER_DROP),
-            _ if is_dropped && rng.chance(1, DROP_ONE_OF) => {
-                ChangeKind::Drop { keep_s: weighted(rng, &KEEP_S) }
+            ChangeKind::Delete { .. } => weighted(rng, &AFTER_DELETE),
+            _ if is_deleted && rng.chance(1, DELETE_ONE_OF) => {
+                ChangeKind::Delete { keep_s: weighted(rng, &KEEP_S) }
             }
             _ => ChangeKind::Alter(alteration(rng, keyspace, changes_durability, scenario)),
         };

@@ -50,10 +50,10 @@ pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
 
 pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
     let rng = &mut Rng::new(Rng::new(seed ^ OWN).next_u64());
-    // After a purge, an undrop would bring back the data from before a conversion.
+    // After a purge, an undeletion would bring back the data from before a conversion.
     scenario.catalog.retain(|planned| planned.change != ChangeKind::Purge);
     for planned in &mut scenario.catalog {
-        if let ChangeKind::Drop { keep_s } = &mut planned.change {
+        if let ChangeKind::Delete { keep_s } = &mut planned.change {
             *keep_s = u32::MAX;
         }
     }

@@ -1,4 +1,4 @@
-//! **Catalog:** no member serves a keyspace whose drop is complete. A node never follows a catalog before the one
+//! **Catalog:** no member serves a keyspace whose deletion is complete. A node never follows a catalog before the one
 //! that it has confirmed, or from before it joined. A purged keyspace leaves no tables, and its id is never used again.
 //!
 //! This oracle sees the list of members after each log entry, when the first node applies it. A change is complete
@@ -156,7 +156,7 @@ impl CatalogOracle {
         serving.map(|known| known.declared.newest()).find(|keyspace| keyspace.name == name)
     }
 
-    /// Whether `node` must not serve keyspace `id`, because its drop is complete.
+    /// Whether `node` must not serve keyspace `id`, because its deletion is complete.
     #[must_use]
     pub fn is_closed(&self, id: GroupId, node: NodeId) -> bool {
         self.keyspaces.get(&id).is_some_and(|known| known.is_closed && !known.declared.is_removed(node))

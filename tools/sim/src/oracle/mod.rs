@@ -18,7 +18,7 @@
 //! | `leases` | leases |
 //! | `watches` | watches |
 //! | `deadlines`, `end` | liveness, and durability at the end of the run |
-//! | `catalog` | drops, purges and ids of keyspaces |
+//! | `catalog` | deletions, purges and ids of keyspaces |
 //! | `declared` | which declarations a request is checked against |
 //! | `leaderless` | the guarantees of leaderless keyspaces |
 //!

@@ -28,11 +28,11 @@ pub enum ChangeKind {
         at: u8,
     },
     /// The leader purges the keyspace after `keep_s` seconds.
-    Drop {
+    Delete {
         keep_s: u32,
     },
-    Undrop,
-    /// Deletes the data of the oldest dropped keyspace with this name.
+    Undelete,
+    /// Removes the data of the oldest deleted keyspace with this name.
     Purge,
     /// Starts a job that replaces the keyspace by a copy of this kind. Its clients continue there.
     Convert(Layout),

@@ -27,9 +27,9 @@ quorate_types::coverage_points! {
     CATALOG_CONFIRMED, "sim: a member confirmed the catalog";
     KEYSPACE_CREATED, "sim: a keyspace was created while the cluster ran";
     KEYSPACE_ALTERED, "sim: a node passed a new declaration to its shards";
-    KEYSPACE_UNDROPPED, "sim: a dropped keyspace was restored";
+    KEYSPACE_UNDELETED, "sim: a deleted keyspace was restored";
     KEYSPACE_PURGED, "sim: a node closed the shards of a purged keyspace";
-    WRITE_DURING_DROP, "sim: a write was not acknowledged because its keyspace was dropped meanwhile";
+    WRITE_DURING_DELETE, "sim: a write was not acknowledged because its keyspace was deleted meanwhile";
     REQUEST_CONTINUED, "fence: a request continued in the keyspace that had replaced its own";
     LEAVING_PUT_OFF, "sim: a node learned of its removal while a leader still contacted it";
     SEVERAL_DAMAGED, "healing: a disk was damaged while another node was not repaired yet";

@@ -29,8 +29,8 @@ impl World {
         } else {
             proposal.is_some_and(|proposal| self.requests.is_accepted(proposal))
         };
-        if is_done && wanted.change == ChangeKind::Undrop {
-            coverage_points::KEYSPACE_UNDROPPED.reach();
+        if is_done && wanted.change == ChangeKind::Undelete {
+            coverage_points::KEYSPACE_UNDELETED.reach();
         }
         if is_done || attempt == ATTEMPTS_MAX || self.healed_at.is_some() {
             return;
@@ -74,15 +74,15 @@ impl World {
                 Change::Create { keyspace: self.env.keyspaces.declared(wanted.keyspace).clone() }
             }
             ChangeKind::Alter(to) => Change::Alter { keyspace: altered(serving?, to) },
-            ChangeKind::Drop { keep_s } => {
-                Change::Drop { name, until_s: cluster.unix_s() + u64::from(keep_s) }
+            ChangeKind::Delete { keep_s } => {
+                Change::Delete { name, until_s: cluster.unix_s() + u64::from(keep_s) }
             }
             ChangeKind::Split { at } => Change::Split { name, at },
-            ChangeKind::Undrop => Change::Undrop { name, id: None },
+            ChangeKind::Undelete => Change::Undelete { name, id: None },
             ChangeKind::Purge => {
                 let mut named = declared.hidden().iter().filter(|hidden| hidden.keyspace.name == name);
-                let dropped = named.find(|hidden| matches!(hidden.state, KeyspaceState::Dropped { .. }));
-                Change::Purge { id: dropped.ok_or("no such keyspace is dropped")?.keyspace.id }
+                let deleted = named.find(|hidden| matches!(hidden.state, KeyspaceState::Deleted { .. }));
+                Change::Purge { id: deleted.ok_or("no such keyspace is deleted")?.keyspace.id }
             }
             ChangeKind::Convert(layout) => {
                 let source = serving?;

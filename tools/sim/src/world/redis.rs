@@ -1,7 +1,7 @@
 //! Redis requests between clients and nodes. As in the driver, a router gets each request. Its requests to shards go
 //! directly to the state machine, or to the executor if the keyspace has no leader.
 //!
-//! Also as in the driver, a keyspace that is dropped on this node refuses requests, and acknowledges no more writes.
+//! Also as in the driver, a keyspace that is deleted on this node refuses requests, and acknowledges no more writes.
 //! What a fence refuses is repeated, in the keyspace that serves then.
 
 use super::backup::BackupReader;
@@ -53,7 +53,7 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     pub fn request(&mut self, node: NodeId, request: RequestId, call: RedisCall) {
-        // The history of the clients is about one keyspace. Probes also use one that was created after its drop.
+        // The history of the clients is about one keyspace. Probes also use one that was created after its deletion.
         let lineage = if request < FIRST_PROBE {
             self.env.keyspaces.lineage(call.keyspace)
         } else {
@@ -174,7 +174,7 @@ impl<'a> RedisFrontEnd<'a> {
             is_write,
             retired: None,
             is_after_switch: self.env.checks.catalog().is_replaced(id, node),
-            is_after_drop: self.env.checks.catalog().is_closed(id, node),
+            is_after_delete: self.env.checks.catalog().is_closed(id, node),
             seen,
             max_staleness,
             connection: declared.shard_map().have_leaders.then_some(connection),
@@ -298,7 +298,7 @@ impl<'a> RedisFrontEnd<'a> {
             self.sessions.on_response(client, id, token, std::mem::take(&mut routed.shown));
         }
         if outcome.is_ok() && is_write && routed.retired == Some(RequestFailure::NoKeyspace) {
-            coverage_points::WRITE_DURING_DROP.reach();
+            coverage_points::WRITE_DURING_DELETE.reach();
             outcome = Err(RequestFailure::TimedOut);
         }
         if outcome.as_ref().is_ok_and(is_complete) {
@@ -332,10 +332,10 @@ impl<'a> RedisFrontEnd<'a> {
 
     /// Checks that the keyspace of a request was allowed to serve it.
     fn check_served(&mut self, routed: &Routed) {
-        let Routed { id, node, is_write, is_after_drop, is_after_switch, .. } = *routed;
+        let Routed { id, node, is_write, is_after_delete, is_after_switch, .. } = *routed;
         let what = if is_write { "acknowledges a write to" } else { "serves a read of" };
-        if self.env.checks.catalog().is_closed(id, node) && (is_write || is_after_drop) {
-            let description = format!("Node {node} {what} keyspace {id}, although its drop is complete.");
+        if self.env.checks.catalog().is_closed(id, node) && (is_write || is_after_delete) {
+            let description = format!("Node {node} {what} keyspace {id}, although its deletion is complete.");
             self.env.report_violation(Invariant::Catalog, description);
         } else if is_after_switch {
             let description =

@@ -29,8 +29,8 @@ pub(super) struct Routed {
     /// The failure of further requests to shards, if the keyspace has stopped serving on the node since the request
     /// began.
     pub retired: Option<RequestFailure>,
-    /// Whether the drop of the keyspace was complete when the request began.
-    pub is_after_drop: bool,
+    /// Whether the deletion of the keyspace was complete when the request began.
+    pub is_after_delete: bool,
     /// Whether a conversion had replaced the keyspace when the request began.
     pub is_after_switch: bool,
     /// What the client requires. The oracle gets it from here, not from the router.

@@ -38,7 +38,7 @@ async fn an_unauthenticated_client_gets_the_same_response_whatever_exists() {
         "GET /v1/keyspaces/NAME/siblings/a",
         "GET /v1/keyspaces/NAME/commands",
         "GET /v1/keyspaces/NAME",
-        "POST /v1/keyspaces/NAME/drop",
+        "POST /v1/keyspaces/NAME/delete",
         "POST /v1/keyspaces",
         "GET /v1/leaderboards/NAME",
         "GET /v1/sagas/NAME",
@@ -85,8 +85,8 @@ async fn only_root_changes_keyspaces() {
         ("POST /v1/keyspaces", r#"{"name": "new", "level": "sequential", "data": "redis"}"#, &root),
         ("POST /v1/keyspaces/new/alter", r#"{"level": "linearizable", "replicas": 3}"#, &by_root),
         ("POST /v1/keyspaces/new/split", "", &root),
-        ("POST /v1/keyspaces/new/drop", "", &root),
-        ("POST /v1/keyspaces/new/undrop", "", &root),
+        ("POST /v1/keyspaces/new/delete", "", &root),
+        ("POST /v1/keyspaces/new/undelete", "", &root),
     ] {
         for (headers, status) in
             [(&ann, 403), (&by_ann, 403), (&by_guess, 401), (&from_page, 403), (allowed, 200)]

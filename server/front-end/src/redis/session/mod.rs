@@ -840,7 +840,7 @@ async fn ended(mut keyspace: Keyspace) {
     }
 }
 
-/// Waits for the response to a blocking command, which ends when its keyspace is dropped.
+/// Waits for the response to a blocking command, which ends when its keyspace is deleted.
 async fn until_replaced(
     store: &Inner,
     client: u64,

@@ -65,7 +65,7 @@ fn hides_keys(holder: &Keyspace, is_serving: bool, number: u16) -> String {
         ("", "move these keys with `MOVE`".to_owned())
     } else {
         (
-            "the dropped ",
+            "the deleted ",
             format!("delete its data with `quorate keyspace delete {name} --id {} --keep 0s`", id.0),
         )
     };

@@ -44,7 +44,7 @@ pub use orders::{JobRefusal, Started, cancel, start};
 pub use recover::describe_obstacle;
 pub use replaced::selects;
 pub use stop::Stop;
-pub use transfer::DROPPED_KEPT_S;
+pub use transfer::DELETED_KEPT_S;
 
 use crate::coverage_points;
 use crate::interface::{CallId, Cluster, Effect, Outcome};

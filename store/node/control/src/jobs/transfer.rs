@@ -22,8 +22,8 @@ use quorate_redis_data::transfer::{Counts, Pass};
 use quorate_types::{BUCKETS, GroupId, Time, bug};
 use std::time::Duration;
 
-/// How long a dropped or replaced keyspace keeps its data by default, in seconds.
-pub const DROPPED_KEPT_S: u64 = 24 * 3600;
+/// How long a deleted or replaced keyspace keeps its data by default, in seconds.
+pub const DELETED_KEPT_S: u64 = 24 * 3600;
 /// The attempt is undone if requests have waited for this long. It is shorter than their timeout.
 const FENCE_MAX: Duration = Duration::from_secs(3);
 /// How long the worker waits until the members that respond know of the job. Their requests fail at a fence otherwise.
@@ -142,7 +142,7 @@ pub(super) fn check_room(
     match survey.iter().find(|(_, report)| report.capacity.free_bytes < needed_bytes) {
         Some((id, report)) => Err(format!(
             "the copy needs about {} on each node, but {} has room for {}: free memory or disk space there, or purge \
-             dropped keyspaces",
+             deleted keyspaces",
             shown_size(needed_bytes),
             cluster.name_of(*id),
             shown_size(report.capacity.free_bytes)
@@ -357,13 +357,13 @@ impl Transfer {
         let keyspace = wanted.clone();
         let step = if matches!(context.job.task, Task::Convert { .. }) {
             coverage_points::KEYSPACE_CONVERTED.reach();
-            JobStep::Replace { hidden, keyspace, until_s: context.cluster.unix_s() + DROPPED_KEPT_S }
+            JobStep::Replace { hidden, keyspace, until_s: context.cluster.unix_s() + DELETED_KEPT_S }
         } else if let Task::Load(load) = &context.job.task {
             coverage_points::KEYSPACE_RESTORED.reach();
             context.attempt.progress.unchanged_ms.get_or_insert(context.cluster.unix_ms);
             // Only an undo discards what clients have written.
             let is_undo = load.into.as_ref().is_some_and(|(_, merge)| merge.mode == MergeMode::Undo);
-            let until_s = context.cluster.unix_s() + if is_undo { DROPPED_KEPT_S } else { 0 };
+            let until_s = context.cluster.unix_s() + if is_undo { DELETED_KEPT_S } else { 0 };
             JobStep::Replace { hidden, keyspace, until_s }
         } else {
             coverage_points::KEYSPACE_COPIED.reach();

@@ -121,7 +121,7 @@ impl Keyspace {
             return None;
         };
         let outcome = *outcome.wait().await;
-        // A replica that differs may have a wrong response, and no client can read a write to a dropped keyspace.
+        // A replica that differs may have a wrong response, and no client can read a write to a deleted keyspace.
         let has_diverged = self.hosted.shards[shortcut.shard].group.diverged().is_some();
         let is_in_doubt = has_diverged || self.is_retired() && !self.is_fenced();
         let outcome = if is_in_doubt { TicketOutcome::Unknown } else { outcome };

@@ -156,7 +156,7 @@ impl Keyspace {
         }
         let response = self.route_request(now, router::Input::Execute(request), options).await?;
         if writes && self.is_retired() && !self.is_fenced() {
-            // The keyspace was dropped meanwhile, and no client can read the write.
+            // The keyspace was deleted meanwhile, and no client can read the write.
             let is_empty = matches!(&response.body, Response::Replies(all) if matches!(all[..], [Reply::Null | Reply::NullArray]));
             return Err(if may_wait && is_empty {
                 RequestFailure::NoKeyspace

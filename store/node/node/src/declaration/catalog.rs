@@ -93,13 +93,13 @@ impl Declarations {
         self.version
     }
 
-    /// The keyspaces that are being created or were dropped, oldest first.
+    /// The keyspaces that are being created or were deleted, oldest first.
     #[must_use]
     pub fn hidden(&self) -> &[Hidden] {
         &self.hidden
     }
 
-    /// The keyspaces whose shards run on the nodes: also those that are being created, and those that were dropped but
+    /// The keyspaces whose shards run on the nodes: also those that are being created, and those that were deleted but
     /// still have their data.
     pub fn hosted(&self) -> impl Iterator<Item = &Keyspace> {
         let hidden = self.hidden.iter().filter(|hidden| hidden.state != KeyspaceState::Purged);

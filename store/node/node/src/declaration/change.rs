@@ -23,11 +23,11 @@ pub enum Change {
     /// learns of this change. The split is complete when [`Keyspace::splitting`] is `None` again.
     Split { name: String, at: u8 },
     /// The keyspace stops serving, and keeps its data until `until_s`.
-    Drop { name: String, until_s: u64 },
-    /// The dropped keyspace with this name and this id serves again. By default, it is the newest one, unless a
+    Delete { name: String, until_s: u64 },
+    /// The deleted keyspace with this name and this id serves again. By default, it is the newest one, unless a
     /// conversion has replaced that.
-    Undrop { name: String, id: Option<GroupId> },
-    /// Deletes the data of a dropped keyspace.
+    Undelete { name: String, id: Option<GroupId> },
+    /// Removes the data of a deleted keyspace.
     Purge { id: GroupId },
 }
 
@@ -61,10 +61,10 @@ pub enum ChangeRefusal {
     Busy { name: String, job: JobId },
     #[error("keyspace {name:?} takes a database number from another keyspace, so a job must create it")]
     NeedsJob { name: String },
-    #[error("no dropped keyspace {name:?} has its data any more: restore it from a backup")]
-    NotDropped { name: String },
+    #[error("no deleted keyspace {name:?} has its data any more: restore it from a backup")]
+    NotDeleted { name: String },
     #[error(
-        "the newest dropped keyspace {name:?} has the data from before a conversion, without the writes since then: to serve that, run \
+        "the newest deleted keyspace {name:?} has the data from before a conversion, without the writes since then: to serve that, run \
          `quorate keyspace undelete {name} --id {}`", id.0
     )]
     OnlyReplaced { name: String, id: GroupId },
@@ -118,13 +118,13 @@ impl Change {
             Change::Create { keyspace } => vec![planner.create(keyspace)?],
             Change::Alter { keyspace } => vec![planner.alter(keyspace)?],
             Change::Split { name, at } => vec![planner.split(name, *at)?],
-            Change::Drop { name, until_s } => {
-                let state = KeyspaceState::Dropped { until_s: *until_s };
+            Change::Delete { name, until_s } => {
+                let state = KeyspaceState::Deleted { until_s: *until_s };
                 let mut awaited_version = planner.next_version();
-                bug!(DROP_UNAWAITED, awaited_version = 0);
+                bug!(DELETE_UNAWAITED, awaited_version = 0);
                 vec![planner.removable(name)?.entry(state, awaited_version)]
             }
-            Change::Undrop { name, id } => vec![planner.undrop(name, *id)?],
+            Change::Undelete { name, id } => vec![planner.undelete(name, *id)?],
             Change::Purge { id } => vec![planner.purge(*id)?],
         };
         for (id, entry) in &entries {
@@ -303,12 +303,12 @@ impl Planner<'_> {
         Ok(now.entry(KeyspaceState::Serving, self.awaited_version(was.id)))
     }
 
-    fn undrop(&self, name: &str, id: Option<GroupId>) -> Result<Entry, ChangeRefusal> {
+    fn undelete(&self, name: &str, id: Option<GroupId>) -> Result<Entry, ChangeRefusal> {
         let is_wanted = |keyspace: &Keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id);
         let hidden = self.declared.hidden().iter().filter(|hidden| is_wanted(&hidden.keyspace));
-        let dropped = hidden.filter(|hidden| matches!(hidden.state, KeyspaceState::Dropped { .. }));
-        let newest = dropped.max_by_key(|hidden| self.awaited_version(hidden.keyspace.id));
-        let keyspace = &newest.ok_or_else(|| ChangeRefusal::NotDropped { name: name.to_owned() })?.keyspace;
+        let deleted = hidden.filter(|hidden| matches!(hidden.state, KeyspaceState::Deleted { .. }));
+        let newest = deleted.max_by_key(|hidden| self.awaited_version(hidden.keyspace.id));
+        let keyspace = &newest.ok_or_else(|| ChangeRefusal::NotDeleted { name: name.to_owned() })?.keyspace;
         if id.is_none() && keyspace.gate.stage.is_closed() {
             return Err(ChangeRefusal::OnlyReplaced { name: name.to_owned(), id: keyspace.id });
         }

@@ -124,7 +124,7 @@ pub enum DeclarationError {
     )]
     OtherDatabases { name: String },
     #[error(
-        "a cluster has at most {MAX_KEYSPACES} keyspaces, including dropped ones that still have their data"
+        "a cluster has at most {MAX_KEYSPACES} keyspaces, including deleted ones that still have their data"
     )]
     TooMany,
     #[error("the keyspaces would have more than {MAX_SHARDS} shards together: declare fewer `shards`")]

@@ -20,7 +20,7 @@ pub enum JobStep {
     Fence { from: GroupId },
     /// The hidden keyspace begins to serve as `keyspace`. The source serves again.
     Publish { hidden: GroupId, keyspace: Keyspace },
-    /// The same, but the source is dropped, and keeps its data until this Unix time in seconds.
+    /// The same, but the source is deleted, and keeps its data until this Unix time in seconds.
     Replace { hidden: GroupId, keyspace: Keyspace, until_s: u64 },
     /// Deletes the hidden keyspace. The source serves again.
     Abandon { hidden: GroupId },
@@ -54,7 +54,7 @@ impl JobStep {
 }
 
 impl Declarations {
-    /// The keyspaces that may have keys in the database that `keyspace` selects. A dropped one can return with them.
+    /// The keyspaces that may have keys in the database that `keyspace` selects. A deleted one can return with them.
     pub fn holders_of<'a>(&'a self, keyspace: &'a Keyspace) -> impl Iterator<Item = &'a Keyspace> {
         self.hosted().filter(|holder| holder.other_databases && keyspace.select.is_some())
     }
@@ -188,7 +188,7 @@ impl Planner<'_> {
     fn replace(&self, hidden: GroupId, wanted: &Keyspace, until_s: u64) -> Result<Vec<Entry>, ChangeRefusal> {
         let source = self.source_of(hidden).ok_or(ChangeRefusal::Overtaken)?;
         assert!(source.gate.stage.is_closed(), "only a fenced keyspace is replaced");
-        let dropped = source.entry(KeyspaceState::Dropped { until_s }, self.next_version());
-        Ok(vec![self.published(hidden, wanted)?, dropped])
+        let deleted = source.entry(KeyspaceState::Deleted { until_s }, self.next_version());
+        Ok(vec![self.published(hidden, wanted)?, deleted])
     }
 }

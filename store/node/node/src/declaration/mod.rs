@@ -77,7 +77,7 @@ pub const DATABASES_MAX: u16 = 16;
 pub const DEFAULT_GROUP: GroupId = GroupId(1);
 /// The default of [`Keyspace::writes`].
 pub const DEFAULT_WRITE_QUORUM: u8 = 2;
-/// Maximum number of keyspaces in a cluster, including dropped ones that still have their data.
+/// Maximum number of keyspaces in a cluster, including deleted ones that still have their data.
 pub const MAX_KEYSPACES: usize = 1024;
 /// Maximum length of a keyspace name.
 pub const MAX_NAME_LEN_BYTES: usize = 63;
@@ -701,7 +701,7 @@ mod tests {
         text += &one("last", "sequential");
         check(
             &text,
-            "a cluster has at most 1024 keyspaces, including dropped ones that still have their data\n",
+            "a cluster has at most 1024 keyspaces, including deleted ones that still have their data\n",
         );
     }
 

@@ -83,7 +83,7 @@ fn state(opened: &Opened) -> (u64, bool) {
 fn a_keyspace_keeps_its_votes_until_it_is_purged() {
     let machinery = Machinery::new(1);
     let mut opened = started(&machinery, "level = 'linearizable'", &vote());
-    change(&mut opened, &Change::Drop { name: "a".to_owned(), until_s: 9 });
+    change(&mut opened, &Change::Delete { name: "a".to_owned(), until_s: 9 });
     let mut opened = after_power_failure(&machinery, opened, &plan()).unwrap();
     assert_eq!(Some(opened.groups[1].group.raft().hard_state()), vote().hard_state);
     assert!(opened.catalog.declarations().get("a").is_none());

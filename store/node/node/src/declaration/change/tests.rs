@@ -72,8 +72,8 @@ fn create(keyspace: Keyspace) -> Change {
     Change::Create { keyspace }
 }
 
-fn drop(name: &str) -> Change {
-    Change::Drop { name: name.to_owned(), until_s: 100 }
+fn delete(name: &str) -> Change {
+    Change::Delete { name: name.to_owned(), until_s: 100 }
 }
 
 #[test]
@@ -104,13 +104,13 @@ fn the_data_from_before_a_conversion_returns_only_by_its_id_and_alone() {
     let hidden = cluster.step(&JobStep::Stage { from, keyspace: keyspace.clone() });
     cluster.step(&JobStep::Fence { from });
     cluster.step(&JobStep::Replace { hidden, keyspace, until_s: 100 });
-    let undrop = |id| Change::Undrop { name: "carts".to_owned(), id };
-    cluster.refuses(&undrop(Some(from)), "cannot serve at once");
-    cluster.change(&drop("carts")).unwrap();
+    let undelete = |id| Change::Undelete { name: "carts".to_owned(), id };
+    cluster.refuses(&undelete(Some(from)), "cannot serve at once");
+    cluster.change(&delete("carts")).unwrap();
     cluster.change(&Change::Purge { id: hidden }).unwrap();
     cluster.confirm(2);
-    cluster.refuses(&undrop(None), "from before a conversion");
-    assert_eq!(cluster.change(&undrop(Some(from))), Ok(from));
+    cluster.refuses(&undelete(None), "from before a conversion");
+    assert_eq!(cluster.change(&undelete(Some(from))), Ok(from));
 }
 
 #[test]
@@ -136,17 +136,17 @@ fn only_a_stronger_guarantee_waits_for_all_members() {
 }
 
 #[test]
-fn a_dropped_name_is_free_when_no_member_serves_it() {
+fn a_deleted_name_is_free_when_no_member_serves_it() {
     let mut cluster = Cluster::new();
     let team = || create(Keyspace::plain("team", Data::Keys));
-    let undrop = Change::Undrop { name: "team".to_owned(), id: None };
+    let undelete = Change::Undelete { name: "team".to_owned(), id: None };
     let first = cluster.change(&team()).unwrap();
-    cluster.refuses(&drop("default"), "cannot be deleted");
-    cluster.change(&drop("team")).unwrap();
-    assert_eq!(cluster.change(&undrop), Ok(first));
-    cluster.change(&drop("team")).unwrap();
+    cluster.refuses(&delete("default"), "cannot be deleted");
+    cluster.change(&delete("team")).unwrap();
+    assert_eq!(cluster.change(&undelete), Ok(first));
+    cluster.change(&delete("team")).unwrap();
     cluster.change(&Change::Purge { id: first }).unwrap();
-    cluster.refuses(&undrop, "has its data any more");
+    cluster.refuses(&undelete, "has its data any more");
     cluster.refuses(&team(), "n2 may still accept writes");
     cluster.confirm(2);
     assert!(cluster.change(&team()).unwrap() > first);
