@@ -34,8 +34,6 @@ const CONCURRENT_READS: usize = 8;
 /// How long a command waits for the backup to get a moment that has just passed.
 const CATCH_UP: Duration = Duration::from_secs(12);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// As on a leader, a smaller difference of the wall clock does not change expiries.
-const SAME_CLOCK_MS: i64 = 500;
 
 pub(super) struct Archive<'a> {
     context: &'a Context,
@@ -298,7 +296,7 @@ impl<'a> Archive<'a> {
             match shard?.2 {
                 Restored::Keys(kv) => return Ok(Content::Keys(Box::new(kv))),
                 Restored::Redis { mut dataset, ahead_ms } => {
-                    let ahead_ms = if ahead_ms.abs() < SAME_CLOCK_MS { 0 } else { ahead_ms };
+                    let ahead_ms = quorate_node::shown_ahead_ms(ahead_ms);
                     dataset.set_wall_clock_ahead(ahead_ms);
                     dataset.finish_all(&mut decided);
                     file.add(dataset, UnixMs(cutoff_ms - ahead_ms), &is_wanted).map_err(unwritten)?;
