@@ -2,7 +2,7 @@
 
 use super::frame;
 use super::handshake::{HandshakeError, Hello, Host, MOVED_LANE, Refused, accept_handshake};
-use super::security::{PeerSecurity, host_of};
+use super::security::PeerSecurity;
 use super::socket::HANDSHAKE_TIMEOUT;
 use crate::inbox::Event;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
@@ -19,7 +19,7 @@ use quorate_node::{Input, PeerMessage, Priority};
 use quorate_recovery::Registration;
 use quorate_recovery::{PeerRuns, RunRefusal};
 use quorate_redis_data::pubsub;
-use quorate_tls::{DialerCertificate, Incomplete, Listener};
+use quorate_tls::{DialerCertificate, Incomplete, Listener, certificate_host};
 use quorate_types::{Bytes, ClusterId, DirectoryId, GroupId, Lock, NodeId, Time};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -113,7 +113,7 @@ impl Host for ConnectionCheck<'_> {
             // The node was added while this one was down, or is about to join.
             known.push(peer_address.to_owned());
         }
-        let is_member = known.iter().any(|address| certificate.is_good_for(host_of(address)));
+        let is_member = known.iter().any(|address| certificate.is_good_for(certificate_host(address)));
         if is_member { Ok(()) } else { Err(Refused::Certificate) }
     }
 

@@ -5,7 +5,7 @@ use super::socket;
 use crate::peer_auth::{PeerSecret, PeerTransition, Proof};
 use quorate_tls::{
     AcceptedStream, Acceptor, Connector, DialerCertificate, DialledStream, Session, TlsError, TlsOptions,
-    channel_binding,
+    certificate_host, channel_binding,
 };
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -100,7 +100,7 @@ impl PeerSecurity {
         stream: TcpStream,
     ) -> Result<(Dialed, Option<Proof>), HandshakeError> {
         let Some(tls) = &self.tls else { return Ok((Dialed::Plain(stream), self.proof())) };
-        match tls.connector.connect(host_of(address), stream).await {
+        match tls.connector.connect(certificate_host(address), stream).await {
             Ok(stream) => {
                 let proof = self.proof_inside(stream.get_ref().1)?;
                 Ok((Dialed::Secure(Box::new(stream)), proof))
@@ -141,9 +141,4 @@ impl PeerSecurity {
         let tls = self.tls.as_ref().filter(|tls| tls.demands_certificates && !tls.allows_names)?;
         if self.demands_secret() { None } else { Some(tls.connector.dialer(stream).await) }
     }
-}
-
-/// The host for which the certificate at `address` must be valid.
-pub fn host_of(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
