@@ -324,6 +324,8 @@ async fn a_path_belongs_to_one_cluster_and_one_key() {
     let rotated = Destination { old_keys: vec!["a".repeat(32)], ..with(Some("b")) };
     assert_eq!(Bucket::claim(&rotated, "one").await, Ok(id));
     assert_eq!(bucket.check_claim().await, Err(BucketError::ReplacedKey(url.clone())));
+    let reverted = Destination { old_keys: vec!["b".repeat(32)], ..with(Some("a")) };
+    assert_eq!(Bucket::claim(&reverted, "one").await, Err(BucketError::RetiredKey(url.clone())));
     assert_eq!(Bucket::open(&with(Some("b"))).await.unwrap().get(names[1]).await.unwrap(), "content");
 }
 

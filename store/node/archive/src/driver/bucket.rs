@@ -78,6 +78,8 @@ pub enum BucketError {
         "the key of the backup in {0} was changed, but not in the cluster: repeat `quorate backup enable` with the new key"
     )]
     ReplacedKey(String),
+    #[error("the backup in {0} has had this key before: choose a new one")]
+    RetiredKey(String),
 }
 
 impl Claim {
@@ -252,6 +254,10 @@ impl Bucket {
     fn proof_for_new_key(&self, claim: &Claim) -> Result<Bytes, BucketError> {
         let opened = self.old_keys.iter().find_map(|key| Some((key, claim.old_keys(&self.old_seal(key))?)));
         let (present, mut keys) = opened.ok_or_else(|| BucketError::OtherKey(self.url.clone()))?;
+        // A key is usually replaced because others may know it.
+        if self.seal.secret.as_ref().is_some_and(|new| keys.contains(new)) {
+            return Err(BucketError::RetiredKey(self.url.clone()));
+        }
         if keys.len() >= OLD_KEYS_MAX {
             return Err(BucketError::Invalid(format!(
                 "{} has had {OLD_KEYS_MAX} keys: choose another path",
