@@ -125,10 +125,7 @@ fn access_control(cluster: &Cluster<'_>) -> Option<Finding> {
     let (name, _) = cluster.statuses.iter().find(|(_, status)| is_off && status.is_exposed)?;
     let finding = Finding::new(Kind::AccessControlOff, Severity::Note, "Access control is off.".to_owned())
         .impact(format!("Anyone who can connect to {name} can read and change all data."))
-        .fix(
-            "etcdctl user add root && etcdctl user grant-role root root && etcdctl auth enable",
-            "asks for a password",
-        );
+        .fix("quorate user create root --role root && quorate user enable", "prints the password");
     Some(finding)
 }
 
