@@ -22,12 +22,12 @@ use std::path::{Path, PathBuf};
 
 /// So that revisions do not run out, however often a cluster is restored.
 const BUMP_MAX: i64 = 1_000_000_000_000_000;
-/// The default for a backup of a whole cluster, whose clients usually continue with the new one.
+/// The default for a snapshot of a whole cluster, whose clients usually continue with the new one.
 pub(crate) const CLUSTER_BUMP: i64 = 1_000_000_000;
 
 pub(crate) const HOW_TO_START: &str = "start it with `quorate serve`, your settings for TLS and users, and the same --name, --data-dir, --cluster and --cluster-token";
 
-/// Create the data directory of one node of a new cluster from backups
+/// Create the data directory of one node of a new cluster from snapshots
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate snapshot restore backup.db --cluster-token prod-2 \\
@@ -39,9 +39,9 @@ pub(crate) const HOW_TO_START: &str = "start it with `quorate serve`, your setti
   quorate snapshot restore backup.db --cluster-token prod-2 --bump-revision 1000000000
   quorate snapshot restore /var/lib/etcd --cluster-token moved
 
-Run this for every member with the same files, cluster, token and revisions. Then start each member with `quorate serve`, the same cluster and token, and your settings for TLS: a backup contains users, but no settings. Use a token that no cluster had before: it keeps members of the old and the new cluster apart. By default, a directory from `quorate snapshot save --all` raises the revisions, and single files keep them. Leases continue with their remaining time.")]
+Run this for every member with the same files, cluster, token and revisions. Then start each member with `quorate serve`, the same cluster and token, and your settings for TLS: a snapshot contains users, but no settings. Use a token that no cluster had before: it keeps members of the old and the new cluster apart. By default, a directory from `quorate snapshot save --all` raises the revisions, and single files keep them. Leases continue with their remaining time.")]
 pub(crate) struct Args {
-    /// A backup from Quorate or etcd, or the data directory of a stopped etcd; one for each keyspace. Or a directory
+    /// A snapshot from Quorate or etcd, or the data directory of a stopped etcd; one for each keyspace. Or a directory
     /// from `quorate snapshot save --all`
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -55,7 +55,7 @@ pub(crate) struct Args {
     revision: Option<i64>,
     /// Raise the revision by N, and mark all earlier ones as compacted
     ///
-    /// Choose more than the old cluster can have written since the backup, such as 1000000000. Then revisions and
+    /// Choose more than the old cluster can have written since the snapshot, such as 1000000000. Then revisions and
     /// fencing tokens never decrease for clients that know the old cluster, and their watches report that they have
     /// missed changes. 0 keeps the revisions [default: 1000000000 for a directory from `save --all`, otherwise 0]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..=BUMP_MAX))]
@@ -145,7 +145,7 @@ impl Args {
         Ok(())
     }
 
-    /// The directory from `quorate snapshot save --all`, if the backup is one.
+    /// The directory from `quorate snapshot save --all`, if the snapshot is one.
     fn whole_cluster(&self) -> Option<&Path> {
         match &self.files[..] {
             [dir] if dir.join(KEYSPACES_FILE).is_file() => Some(dir),

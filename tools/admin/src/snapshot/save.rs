@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::{Builder, NamedTempFile};
 
-/// Save a backup of a running cluster, from one of its nodes
+/// Save a snapshot of a running cluster, from one of its nodes
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate snapshot save backup.db
@@ -32,14 +32,14 @@ use tempfile::{Builder, NamedTempFile};
   quorate snapshot save redis.rdb --keyspace redis
   quorate snapshot save --all /backup/$(date +%F)
 
-A backup contains one keyspace. With --all, the command creates a directory with a backup of each keyspace and their declarations. The file has etcd's snapshot format, so etcd's tools can check and restore it. This command can also save a backup from etcd. The backup contains keys, revisions that are not compacted, leases, users and roles, but no members. For a keyspace with Redis data, the file is a Redis dump file (RDB). An incomplete file or directory never gets the name FILE. If some shards are unavailable, the command saves the others to FILE.partial, with the replicas that this node has of them. It names what may be missing, and exits with 1.")]
+A snapshot contains one keyspace. With --all, the command creates a directory with a snapshot of each keyspace and their declarations. The file has etcd's snapshot format, so etcd's tools can check and restore it. This command can also save a snapshot from etcd. The snapshot contains keys, revisions that are not compacted, leases, users and roles, but no members. For a keyspace with Redis data, the file is a Redis dump file (RDB). An incomplete file or directory never gets the name FILE. If some shards are unavailable, the command saves the others to FILE.partial, with the replicas that this node has of them. It names what may be missing, and exits with 1.")]
 pub(crate) struct Args {
     /// The file to write. With --all, the directory to create
     file: PathBuf,
     /// Save all keyspaces, each at a moment of its own
     #[arg(long, conflicts_with = "keyspace")]
     all: bool,
-    /// Then delete the oldest backups in the same parent directory, until this many are left
+    /// Then delete the oldest snapshots in the same parent directory, until this many are left
     #[arg(long = "keep-last", value_name = "N", requires = "all")]
     keep: Option<NonZeroUsize>,
     /// Save Redis data in the format of Valkey 9. Valkey needs this only if fields of hashes expire
@@ -54,13 +54,13 @@ pub(crate) struct Args {
     connection: InKeyspace,
 }
 
-/// The file in a partial backup that names what it lacks.
+/// The file in a partial snapshot that names what it lacks.
 const MISSING_FILE: &str = "MISSING.txt";
-/// A node needs some seconds to find out which shards are unavailable. So a backup is tried this often.
+/// A node needs some seconds to find out which shards are unavailable. So a snapshot is tried this often.
 const ATTEMPTS_MAX: u32 = 8;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// A backup of one keyspace.
+/// A snapshot of one keyspace.
 struct Saved {
     keyspace: String,
     file: PathBuf,
@@ -358,7 +358,7 @@ impl Args {
     }
 }
 
-/// Whether a node sends this shard without an error, although it may lack writes that an earlier backup had.
+/// Whether a node sends this shard without an error, although it may lack writes that an earlier snapshot had.
 fn may_be_stale(health: &Health, declared: &Keyspace, shard: &ShardHealth) -> bool {
     if declared.level.has_leader() {
         // A node sends etcd keys without asking a leader.
@@ -377,7 +377,7 @@ fn unavailable_shards(keyspace: &KeyspaceHealth) -> Vec<u32> {
     keyspace.shards.iter().filter(|shard| !shard.accepts_writes).map(|shard| shard.number).collect()
 }
 
-/// Names what the backups lack, if anything.
+/// Names what the snapshots lack, if anything.
 fn missing(saved: &[Saved]) -> Option<String> {
     let mut named = Vec::new();
     for Saved { keyspace, gaps, .. } in saved {
@@ -391,7 +391,7 @@ fn missing(saved: &[Saved]) -> Option<String> {
     (!named.is_empty()).then(|| named.join(", and "))
 }
 
-/// Creates a file beside the backup, which only its owner may read. It is removed when the result is dropped. Each run
+/// Creates a file beside the snapshot, which only its owner may read. It is removed when the result is dropped. Each run
 /// has its own one, because two runs may save to the same file.
 fn begin(dir: &Path, name: &OsStr) -> io::Result<NamedTempFile> {
     let mut prefix = name.to_owned();

@@ -9,7 +9,7 @@ use quorate_node::declaration::DEFAULT_KEYSPACE;
 use serde_json::{Map, json};
 use std::path::PathBuf;
 
-/// Check a backup, and show what it contains
+/// Check a snapshot, and show what it contains
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate snapshot status backup.db
@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 The command reads the whole file. HASH, REVISION, TOTAL KEYS and TOTAL SIZE are the same as in `etcdctl snapshot status`: TOTAL KEYS counts all entries, including old revisions. OLDEST is the oldest revision that you can restore. With --json, the fields have etcdutl's names. For a Redis dump file, the command shows the number of keys in each database.")]
 pub(crate) struct Args {
-    /// A backup from Quorate or etcd, or the data directory of a stopped etcd
+    /// A snapshot from Quorate or etcd, or the data directory of a stopped etcd
     file: PathBuf,
     /// Accept a file without a checksum, such as a copied member/snap/db
     #[arg(long)]
