@@ -80,6 +80,11 @@ def closed(schema):
         return [closed(item) for item in schema]
     if not isinstance(schema, dict):
         return schema
+    if "properties" in schema and "oneOf" in schema:
+        # Each alternative also has the common fields. Closed separately, each part would forbid those of the other.
+        common = schema["properties"]
+        alternatives = [one | {"properties": common | one["properties"]} for one in schema["oneOf"]]
+        return schema | {"oneOf": closed(alternatives)}
     strict = {"additionalProperties": False} if "properties" in schema else {}
     return strict | {name: closed(value) for name, value in schema.items()}
 
