@@ -46,6 +46,8 @@ pub struct NodeStatus {
     pub members: Vec<MemberStatus>,
     /// Sorted by name.
     pub keyspaces: Vec<KeyspaceStatus>,
+    /// What it still stores of deleted keyspaces.
+    pub deleted_replicas: Vec<DeletedReplica>,
     /// The newest version of the catalog that it knows, and the jobs that run in it.
     pub catalog_version: u64,
     pub jobs: Vec<JobStatus>,
@@ -160,6 +162,15 @@ pub struct JobStatus {
     pub is_load: bool,
     /// When it last made progress, in Unix seconds.
     pub advanced_s: u64,
+}
+
+/// A replica of a keyspace that is deleted, but not purged.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug, JsonSchema)]
+pub struct DeletedReplica {
+    pub keyspace_id: u32,
+    pub shard: u32,
+    pub keys: u64,
+    pub len_bytes: u64,
 }
 
 impl NodeStatus {

@@ -87,6 +87,7 @@ pub(super) fn status(server: &Server) -> NodeStatus {
         is_exposed: options.monitor.is_exposed.get() == Some(&true),
         members: of_members(server, members, default.members(), &names),
         keyspaces: handle.keyspaces().map(of_keyspace).collect(),
+        deleted_replicas: keyspaces::deleted_replicas(handle, default.members(), &names),
         catalog_version: default.members().catalog.version,
         jobs: jobs(default.members()),
         disk: disk(handle),

@@ -3,11 +3,11 @@
 use super::names::Names;
 use quorate_driver::{AutoCompaction, Handle, Keyspace, RedisShard};
 use quorate_health::status::{
-    CatchUp, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus, RecentCommand, ReplicaDamage,
-    ReplicaStatus, ShardStatus, SplitStatus,
+    CatchUp, DeletedReplica, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus, RecentCommand,
+    ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus,
 };
 use quorate_kv::AlarmKind;
-use quorate_membership::ClusterMetadata;
+use quorate_membership::{ClusterMetadata, KeyspaceState};
 use quorate_node::Damage;
 use quorate_node::declaration::Data;
 use quorate_types::{LogIndex, NodeId};
@@ -43,6 +43,30 @@ pub(super) fn status(
         split: declaration.splitting.map(|shard| SplitStatus { new_shard: shard.into(), lasted_s: 0 }),
         ..KeyspaceStatus::new(declaration.clone())
     }
+}
+
+/// The replicas on this node that a purge would remove.
+pub(super) fn deleted_replicas(
+    handle: &Handle,
+    list: &ClusterMetadata,
+    names: &Names,
+) -> Vec<DeletedReplica> {
+    let declarations = handle.declarations();
+    let deleted =
+        declarations.hidden().iter().filter(|hidden| matches!(hidden.state, KeyspaceState::Deleted { .. }));
+    let mut replicas = Vec::new();
+    for keyspace in deleted.filter_map(|hidden| handle.hosted_keyspace(hidden.keyspace.id)) {
+        for shard in status(handle, &keyspace, list, names).shards {
+            let Some(ReplicaStatus { keys, len_bytes, .. }) = shard.replica else { continue };
+            replicas.push(DeletedReplica {
+                keyspace_id: keyspace.id().0,
+                shard: shard.number,
+                keys,
+                len_bytes,
+            });
+        }
+    }
+    replicas
 }
 
 fn history(handle: &Handle, keyspace: &Keyspace) -> HistoryStatus {

@@ -265,13 +265,17 @@ impl Delete {
             return Err(refused(ChangeRefusal::Default));
         } else if !self.confirmation.yes && !is_repeated {
             let when = if keep_s == 0 { "now".to_owned() } else { format!("in {}", rounded(keep_s)) };
+            let impact = Impact::fetch(api).await;
             let effect = match was.state {
                 KeyspacePhase::Deleted => {
-                    format!("The data of the deleted keyspace {name} is deleted {when}.")
+                    format!(
+                        "The deleted keyspace {name} with {} is purged {when}.",
+                        impact.deleted_content(was)
+                    )
                 }
                 _ => format!(
                     "Clients lose access to keyspace {name} with {}, and its data is deleted {when}.",
-                    Impact::fetch(api).await.content(name)
+                    impact.content(name)
                 ),
             };
             self.confirmation.ask_for(name, &effect)?;

@@ -5,11 +5,20 @@ use quorate_command::output::counted;
 use quorate_health::status::NodeStatus;
 use quorate_health::text::{bytes, time};
 use quorate_health::{Health, KeyspaceHealth, assess};
+use quorate_management::KeyspaceInfo;
 use quorate_node::declaration::{Keyspace, Strength};
+use std::collections::BTreeMap;
+
+const UNKNOWN_CONTENT: &str = "an unknown number of keys";
 
 pub(super) struct Impact {
     statuses: Vec<NodeStatus>,
     health: Health,
+}
+
+fn amount(keys: u64, len_bytes: u64, has_all_shards: bool) -> String {
+    let at_least = if has_all_shards { "" } else { "at least " };
+    format!("{at_least}{} ({})", counted(keys as usize, "key", "keys"), bytes(len_bytes))
 }
 
 impl Impact {
@@ -25,13 +34,26 @@ impl Impact {
 
     /// Such as `5000 keys (312 KiB)`.
     pub fn content(&self, name: &str) -> String {
-        let Some(keyspace) = self.keyspace(name) else { return "an unknown number of keys".to_owned() };
-        let at_least = if keyspace.uncounted_shards.is_empty() { "" } else { "at least " };
-        format!(
-            "{at_least}{} ({})",
-            counted(keyspace.keys as usize, "key", "keys"),
-            bytes(keyspace.len_bytes)
-        )
+        let Some(keyspace) = self.keyspace(name) else { return UNKNOWN_CONTENT.to_owned() };
+        amount(keyspace.keys, keyspace.len_bytes, keyspace.uncounted_shards.is_empty())
+    }
+
+    /// Like [`Impact::content`], for a deleted keyspace. The largest replica of each shard counts.
+    pub fn deleted_content(&self, keyspace: &KeyspaceInfo) -> String {
+        let replicas = self.statuses.iter().flat_map(|status| &status.deleted_replicas);
+        let mut shards = BTreeMap::new();
+        for replica in replicas.filter(|replica| replica.keyspace_id == keyspace.id) {
+            let largest = shards.entry(replica.shard).or_insert(replica);
+            if replica.keys > largest.keys {
+                *largest = replica;
+            }
+        }
+        if shards.is_empty() {
+            return UNKNOWN_CONTENT.to_owned();
+        }
+        let keys = shards.values().map(|replica| replica.keys).sum();
+        let len_bytes = shards.values().map(|replica| replica.len_bytes).sum();
+        amount(keys, len_bytes, shards.len() == keyspace.shards.len())
     }
 
     /// The reasons to ask before a change, each in a line.
