@@ -35,6 +35,7 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
     root(&cluster, &format!("backup enable {base}/bucket --encryption-key-file {base}/key --keep 30d"));
     let shorter = format!("backup enable {base}/bucket --encryption-key-file {base}/key --keep 6m");
     check(&cluster, "root", &shorter, false, "shortens the retention from 30 days");
+    check(&cluster, "root", &format!("backup enable {base}/plain"), false, "the new backup is not encrypted");
     check(
         &cluster,
         "root",
@@ -200,11 +201,13 @@ fn refuse_wrong_destinations(cluster: &Cluster) {
 }
 
 #[test]
-fn the_retention_outlasts_a_backup_that_has_written_nothing() {
+fn each_destination_keeps_its_retention() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(&crate::cluster::steady().nodes(1));
-    let enable = format!("backup enable {} --no-wait", dir.path().display());
+    let enable = format!("backup enable {}/main --no-wait", dir.path().display());
+    cluster.run(&format!("{enable} --keep 30d"));
     cluster.run(&format!("{enable} --keep 90d"));
+    cluster.run(&format!("backup enable {}/drill --no-wait --keep 30s --yes", dir.path().display()));
     cluster.run("backup disable --yes");
     let status: Value = serde_json::from_str(&cluster.run(&format!("{enable} --json"))).unwrap();
     assert_eq!(status["keep_s"], 90 * 86_400);

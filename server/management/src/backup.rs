@@ -7,7 +7,7 @@ use crate::request::{parse, unavailable};
 use axum::extract::Request;
 use http::StatusCode;
 use quorate_archive::ObjectError;
-use quorate_archive::driver::{Bucket, BucketError, Destination, Settings};
+use quorate_archive::driver::{Bucket, BucketError, Destination, Retention, Settings};
 use quorate_driver::{AuditEvent, AuditKind, RequestOptions, audit_name};
 use quorate_front_end::audit;
 use quorate_front_end::gate::Caller;
@@ -19,7 +19,6 @@ use quorate_http::{
     json_response, response,
 };
 use quorate_kv::{Command, Envelope};
-use quorate_membership::{MemberCommand, WriterChange};
 use quorate_types::codec::Codec;
 use quorate_types::{Bytes, Lock};
 use schemars::JsonSchema;
@@ -80,22 +79,27 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
         ],
 };
 
-/// The body of `POST /v1/backup/enable`. The fields are those of [`Settings`].
+/// The body of `POST /v1/backup/enable`.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BackupRequest {
     pub destination: Destination,
+    /// For how long a moment can be restored. By default, as before in this destination, or 7 days.
     #[schemars(range(min = KEEP_MIN_S, max = u32::MAX))]
-    pub keep_s: u32,
+    pub keep_s: Option<u32>,
+    /// The time between two snapshots of a keyspace without a leader. By default, as before, or an hour.
     #[schemars(range(min = 1, max = u32::MAX))]
-    pub interval_s: u32,
+    pub interval_s: Option<u32>,
+    /// Changes nothing. The response has only the times that the destination has had so far, or 0.
+    #[serde(default)]
+    pub dry_run: bool,
 }
 
 /// The settings without their secrets.
 #[derive(Clone, Default, Serialize, Deserialize, Debug, JsonSchema)]
 #[schemars(rename = "Backup")]
 pub struct BackupInfo {
-    /// `None` without a continuous backup. The two times then are those of the last one, or 0.
+    /// `None` without a continuous backup. The two times then are 0.
     pub url: Option<String>,
     pub keep_s: u32,
     pub interval_s: u32,
@@ -116,7 +120,7 @@ pub(super) async fn respond(
         Action::GetBackup => info(server),
         Action::EnableBackup => {
             let request = parse(&body_of(&mut parts, body, SETTINGS_LEN_MAX_BYTES).await?)?;
-            store(server, &caller, Some(claim(server, request).await?)).await?
+            enable(server, &caller, request).await?
         }
         Action::DisableBackup => store(server, &caller, None).await?,
         Action::GetBackupManifest => {
@@ -134,13 +138,7 @@ pub(super) async fn respond(
 }
 
 fn info(server: &Server) -> Response {
-    let last = &server.handle.metadata().backup;
-    let none = BackupInfo {
-        keep_s: last.keep_s,
-        interval_s: last.interval_s,
-        unix_ms: server.handle.unix_ms(),
-        ..BackupInfo::default()
-    };
+    let none = BackupInfo { unix_ms: server.handle.unix_ms(), ..BackupInfo::default() };
     let info =
         server.handle.backup_settings().map(|Settings { destination, keep_s, interval_s, .. }| BackupInfo {
             url: Some(destination.url),
@@ -152,10 +150,33 @@ fn info(server: &Server) -> Response {
     json_response(StatusCode::OK, &info.unwrap_or(none))
 }
 
-async fn claim(
+async fn enable(server: &Server, caller: &Caller, request: BackupRequest) -> Result<Response, Response> {
+    if server.handle.data_dir().is_none() {
+        let text = "a continuous backup needs nodes with data directories: use `quorate snapshot save`";
+        return Err(json_error(ErrorCode::Conflict, text));
+    }
+    let before = Bucket::retention(&request.destination).await.map_err(|error| failed(&error))?;
+    let default = before.unwrap_or(Retention::DEFAULT);
+    let retention = Retention {
+        keep_s: request.keep_s.unwrap_or(default.keep_s),
+        interval_s: request.interval_s.unwrap_or(default.interval_s),
+    };
+    check(server, &request.destination, retention)?;
+    if request.dry_run {
+        let (keep_s, interval_s) = before.map_or((0, 0), |before| (before.keep_s, before.interval_s));
+        return Ok(json_response(
+            StatusCode::OK,
+            &BackupInfo { keep_s, interval_s, ..BackupInfo::default() },
+        ));
+    }
+    store(server, caller, Some(claim(server, request.destination, retention).await?)).await
+}
+
+fn check(
     server: &Server,
-    BackupRequest { destination, keep_s, interval_s }: BackupRequest,
-) -> Result<Settings, Response> {
+    destination: &Destination,
+    Retention { keep_s, interval_s }: Retention,
+) -> Result<(), Response> {
     let handle = &server.handle;
     let interval_min_s = keep_s.div_ceil(SNAPSHOTS_MAX);
     if keep_s < KEEP_MIN_S {
@@ -168,21 +189,28 @@ async fn claim(
             "too many snapshots: use an interval of at least {interval_min_s} s, or keep them for a shorter time"
         );
         return Err(json_error(ErrorCode::InvalidRequest, &text));
-    } else if handle.data_dir().is_none() {
-        let text = "a continuous backup needs nodes with data directories: use `quorate snapshot save`";
-        return Err(json_error(ErrorCode::Conflict, text));
     }
     if handle.data_dir().is_some_and(|data_dir| is_inside(Path::new(&destination.url), data_dir)) {
         let text = "the backup would be inside the data directory, and lost together with it: choose another directory";
         return Err(json_error(ErrorCode::InvalidRequest, text));
     }
+    Ok(())
+}
+
+async fn claim(
+    server: &Server,
+    destination: Destination,
+    retention: Retention,
+) -> Result<Settings, Response> {
+    let handle = &server.handle;
+    let Retention { keep_s, interval_s } = retention;
     // Clusters with the same token and names have the same id, but other bootstrap ids.
     let cluster = format!(
         "{}-{:x}",
         handle.cluster_id(),
         handle.default_keyspace().local_view().members().bootstrap_id
     );
-    let id = Bucket::claim(&destination, &cluster).await.map_err(|error| failed(&error))?;
+    let id = Bucket::claim(&destination, &cluster, retention).await.map_err(|error| failed(&error))?;
     let claimed = Bucket::open(&destination).await.map_err(|error| failed(&error))?;
     Ok(Settings {
         destination: Destination { old_keys: claimed.old_keys().to_vec(), ..destination },
@@ -199,9 +227,6 @@ async fn store(server: &Server, caller: &Caller, settings: Option<Settings>) -> 
     let targets = settings.iter().map(|settings| audit_name(settings.destination.url.as_bytes())).collect();
     let event = caller.principal.audit_event(action);
     let audited = audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { targets, ..event });
-    if let Some(settings) = &settings {
-        remember_times(server, settings).await?;
-    }
     let stored = settings.map(|settings| serde_json::json!(settings).to_string()).unwrap_or_default();
     let default = server.handle.default_keyspace();
     let envelope = Envelope::by_node(Command::BackupSettings(stored.into()));
@@ -209,16 +234,6 @@ async fn store(server: &Server, caller: &Caller, settings: Option<Settings>) -> 
     done.map_err(|failure| json_error(ErrorCode::Interrupted, &failure.to_string()))?;
     audited.end(Some(audit::OK.to_owned()));
     Ok(info(server))
-}
-
-/// Makes these times the defaults of the next `enable`. A writer does that, too, but the backup can be disabled first.
-async fn remember_times(server: &Server, settings: &Settings) -> Result<(), Response> {
-    let interrupted = |reason: String| json_error(ErrorCode::Interrupted, &reason);
-    let token = getrandom::u64().map_err(|error| interrupted(error.to_string()))?;
-    let register = WriterChange::Register { token, keep_s: settings.keep_s, interval_s: settings.interval_s };
-    let done = server.handle.default_keyspace().execute_own(MemberCommand::Backup(register)).await;
-    done.map_err(|failure| interrupted(failure.to_string()))?
-        .map_err(|refusal| interrupted(format!("{refusal:?}")))
 }
 
 fn bucket(server: &Server) -> Result<Arc<Bucket>, Response> {

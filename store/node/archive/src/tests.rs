@@ -1,6 +1,6 @@
 //! One shard with etcd keys, and a bucket in memory. The simulator tests shards, failovers and timeouts.
 
-use crate::driver::{Bucket, BucketError, Destination};
+use crate::driver::{Bucket, BucketError, Destination, Retention};
 use crate::{
     Archiver, Branch, Confirmed, Effect, Header, Input, Job, LogRead, Manifest, ObjectError, Outcome, Policy,
     ReadError, Reader, Restored, Round, ShardState, Source,
@@ -258,7 +258,7 @@ async fn a_missing_manifest_or_claim_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let to = Destination { url: dir.path().to_str().unwrap().to_owned(), ..Destination::default() };
     let world = World::after(3);
-    let bucket = Bucket::new(&to, Bucket::claim(&to, "one").await.unwrap()).unwrap();
+    let bucket = Bucket::new(&to, Bucket::claim(&to, "one", Retention::DEFAULT).await.unwrap()).unwrap();
     let slot = world.manifest().shards[&world.keyspace.id].slot;
     for (node, slot) in [(1, slot), (2, 7)] {
         bucket
@@ -305,9 +305,12 @@ async fn a_path_belongs_to_one_cluster_and_one_key() {
         key: key.map(|key| key.repeat(32)),
         ..Destination::default()
     };
-    let id = Bucket::claim(&with(Some("a")), "one").await.unwrap();
-    assert_eq!(Bucket::claim(&with(Some("a")), "one").await, Ok(id));
-    assert_eq!(Bucket::claim(&with(Some("a")), "two").await, Err(BucketError::OtherCluster(url.clone())));
+    let id = Bucket::claim(&with(Some("a")), "one", Retention::DEFAULT).await.unwrap();
+    assert_eq!(Bucket::claim(&with(Some("a")), "one", Retention::DEFAULT).await, Ok(id));
+    assert_eq!(
+        Bucket::claim(&with(Some("a")), "two", Retention::DEFAULT).await,
+        Err(BucketError::OtherCluster(url.clone()))
+    );
     assert_eq!(Bucket::open(&with(Some("b"))).await.err(), Some(BucketError::WrongKey(url.clone())));
     assert_eq!(Bucket::open(&with(None)).await.err(), Some(BucketError::NeedsKey(url.clone())));
     let bucket = Bucket::new(&with(Some("a")), id).unwrap();
@@ -322,10 +325,13 @@ async fn a_path_belongs_to_one_cluster_and_one_key() {
     assert_eq!(bucket.get("../new/cluster").await, Err(ObjectError::Missing));
 
     let rotated = Destination { old_keys: vec!["a".repeat(32)], ..with(Some("b")) };
-    assert_eq!(Bucket::claim(&rotated, "one").await, Ok(id));
+    assert_eq!(Bucket::claim(&rotated, "one", Retention::DEFAULT).await, Ok(id));
     assert_eq!(bucket.check_claim().await, Err(BucketError::ReplacedKey(url.clone())));
     let reverted = Destination { old_keys: vec!["b".repeat(32)], ..with(Some("a")) };
-    assert_eq!(Bucket::claim(&reverted, "one").await, Err(BucketError::RetiredKey(url.clone())));
+    assert_eq!(
+        Bucket::claim(&reverted, "one", Retention::DEFAULT).await,
+        Err(BucketError::RetiredKey(url.clone()))
+    );
     assert_eq!(Bucket::open(&with(Some("b"))).await.unwrap().get(names[1]).await.unwrap(), "content");
 }
 

@@ -317,11 +317,7 @@ impl Session<'_> {
             return Ok(tokens);
         }
         let token = getrandom::u64().map_err(|error| error.to_string())?;
-        let register = WriterChange::Register {
-            token,
-            keep_s: self.settings.keep_s,
-            interval_s: self.settings.interval_s,
-        };
+        let register = WriterChange::Register { token };
         let unregistered =
             |failure: RequestFailure| format!("this node cannot register as a writer: {failure}");
         let registered = self.node.default_keyspace().execute_own(MemberCommand::Backup(register)).await;

@@ -16,9 +16,6 @@ pub struct BackupWriters {
     pub tokens: Tokens,
     /// The members that cannot write to the bucket. They lead no shard if most of its other replicas can.
     pub cut_off: BTreeSet<NodeId>,
-    /// The last settings, in seconds. They are the defaults when the backup is enabled again.
-    pub keep_s: u32,
-    pub interval_s: u32,
 }
 
 /// The end of the list of all tokens that a cluster has committed.
@@ -31,15 +28,15 @@ pub struct Tokens {
 /// A change of [`BackupWriters`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WriterChange {
-    Register { token: u64, keep_s: u32, interval_s: u32 },
+    Register { token: u64 },
     Mark { id: NodeId, is_cut_off: bool },
 }
 
 layout! {
-    struct BackupWriters { tokens, cut_off, keep_s, interval_s }
+    struct BackupWriters { tokens, cut_off }
     struct Tokens { forgotten, recent }
     enum WriterChange: "change of the writers of the backup" {
-        1 = Register { token, keep_s, interval_s },
+        1 = Register { token },
         2 = Mark { id, is_cut_off },
     }
 }
@@ -47,11 +44,7 @@ layout! {
 impl BackupWriters {
     pub(crate) fn apply(&mut self, change: WriterChange) {
         match change {
-            WriterChange::Register { token, keep_s, interval_s } => {
-                self.tokens.push(token);
-                self.keep_s = keep_s;
-                self.interval_s = interval_s;
-            }
+            WriterChange::Register { token } => self.tokens.push(token),
             WriterChange::Mark { id, is_cut_off: true } => _ = self.cut_off.insert(id),
             WriterChange::Mark { id, is_cut_off: false } => _ = self.cut_off.remove(&id),
         }

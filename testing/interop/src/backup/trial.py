@@ -221,7 +221,7 @@ def speed(_):
     cluster.fill(10**9)
     time.sleep(15)
     peaks = before = [node.memory_mib() for node in cluster.nodes]
-    (saving := threading.Thread(target=cluster.run, args=[enable + " --keep 1d"])).start()
+    (saving := threading.Thread(target=cluster.run, args=[enable])).start()
     while saving.is_alive():
         peaks = [max(peak, node.memory_mib()) for peak, node in zip(peaks, cluster.nodes)]
         time.sleep(0.05)

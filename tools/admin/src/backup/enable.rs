@@ -15,8 +15,6 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-const KEEP_S: u32 = 7 * 86_400;
-const INTERVAL_S: u32 = 3600;
 /// Within this time, each node has tried the new settings, and reported the result.
 const REPORT_TIME: Duration = Duration::from_secs(3);
 
@@ -33,7 +31,7 @@ Each call needs the key and the credentials again, and takes new snapshots.")]
 pub(crate) struct Args {
     /// s3://BUCKET/PATH, or a directory
     url: String,
-    /// For how long a moment can be restored; at least 30s [default: as before, or 7d]
+    /// For how long a moment can be restored; at least 30s [default: as before in this URL, or 7d]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     keep: Option<Duration>,
     /// Time between two snapshots of a causal or eventual keyspace; at most 20,000 can be kept
@@ -56,22 +54,20 @@ impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
         let Context { runtime, api, .. } = context;
         let begun: BackupInfo = runtime.block_on(api.get("/v1/backup"))?;
-        let (keep_s, interval_s) =
-            if begun.keep_s > 0 { (begun.keep_s, begun.interval_s) } else { (KEEP_S, INTERVAL_S) };
-        let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
-        let keep_s = self.keep.map_or(keep_s, seconds);
-        let interval_s = self.interval.map_or(interval_s, seconds);
-        if keep_s < begun.keep_s {
-            let [was, now] = [begun.keep_s, keep_s].map(|seconds| time(u64::from(seconds) * 1000));
-            let effect =
-                format!("This shortens the retention from {was} to {now}. The nodes delete older moments.");
-            self.confirmation.ask(&effect)?;
-        }
         let mut destination = self.access.destination(&self.url)?;
         destination.old_keys.extend(self.old_encryption_key_file.as_deref().map(read_key).transpose()?);
-        let request = json!(BackupRequest { destination, keep_s, interval_s });
-        runtime
-            .block_on(repeated(async || api.send::<BackupInfo>("/v1/backup/enable", Some(&request)).await))?;
+        if destination.key.as_ref().is_some_and(|key| destination.old_keys.contains(key)) {
+            return Err(Failure::Usage("the old and the new encryption key are the same".to_owned()));
+        }
+        let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
+        let keep_s = self.keep.map(seconds);
+        let interval_s = self.interval.map(seconds);
+        let request = BackupRequest { destination, keep_s, interval_s, dry_run: true };
+        let risks = risks(&begun, &send(context, &request)?, &request);
+        if !risks.is_empty() {
+            self.confirmation.ask(&risks.join("\n"))?;
+        }
+        send(context, &BackupRequest { dry_run: false, ..request })?;
         let mut archive = Archive::open(context, None, None)?;
         let started = Instant::now();
         let mut is_done = self.no_wait;
@@ -97,6 +93,32 @@ impl Args {
         }
         status::print(context, &archive, &[])
     }
+}
+
+fn send(context: &Context, request: &BackupRequest) -> Result<BackupInfo, Failure> {
+    let body = json!(request);
+    context.runtime.block_on(repeated(async || context.api.send("/v1/backup/enable", Some(&body)).await))
+}
+
+/// The reasons to ask first. `stored` has the times that the new destination has had so far.
+fn risks(running: &BackupInfo, stored: &BackupInfo, request: &BackupRequest) -> Vec<String> {
+    let mut risks = Vec::new();
+    let new_url = request.destination.url.trim_end_matches('/');
+    if let Some(url) = running.url.as_ref().filter(|url| url.trim_end_matches('/') != new_url) {
+        risks.push(format!(
+            "This stops the backup in {url}. Its moments stay there, and a restore needs --from."
+        ));
+        if running.encrypted && request.destination.key.is_none() {
+            risks.push("Unlike that one, the new backup is not encrypted.".to_owned());
+        }
+    }
+    if let Some(keep_s) = request.keep_s.filter(|keep_s| *keep_s < stored.keep_s) {
+        let [was, now] = [stored.keep_s, keep_s].map(|seconds| time(u64::from(seconds) * 1000));
+        risks.push(format!(
+            "This shortens the retention from {was} to {now}. The nodes delete older moments."
+        ));
+    }
+    risks
 }
 
 /// Why a node cannot store its part of the backup. A node that is merely behind reports nothing.

@@ -6,7 +6,7 @@
 
 use super::s3;
 use super::seal::{self, Seal};
-use super::settings::Destination;
+use super::settings::{Destination, Retention};
 use crate::branch::{Header, Listing, MANIFESTS, slot_of};
 use crate::source::ObjectError;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
@@ -41,6 +41,7 @@ pub struct Bucket {
 }
 
 /// The content of the object `cluster`.
+#[derive(PartialEq)]
 struct Claim {
     cluster: String,
     /// A random number.
@@ -48,9 +49,10 @@ struct Claim {
     is_encrypted: bool,
     /// An object with the old keys, or an empty one. It shows whether a key is the right one.
     proof: Bytes,
+    retention: Retention,
 }
 
-layout! { struct Claim = 1 { cluster, id, is_encrypted, proof } }
+layout! { struct Claim = 1 { cluster, id, is_encrypted, proof, retention } }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BucketError {
@@ -154,14 +156,28 @@ impl Bucket {
         })
     }
 
+    /// The retention of the last [`Bucket::claim`]; `None` if the destination has no backup.
+    ///
+    /// # Errors
+    /// [`BucketError`].
+    pub fn retention(destination: &Destination) -> BoxFuture<'_, Result<Option<Retention>, BucketError>> {
+        Box::pin(async move {
+            match Bucket::new(destination, 0)?.read_claim().await {
+                Err(BucketError::NoBackup(_)) => Ok(None),
+                claim => Ok(Some(claim?.retention)),
+            }
+        })
+    }
+
     /// Reserves a destination for `cluster`, unless that has it already. If one of its old keys is the present one,
     /// the backup gets its new key. Returns the id of the backup.
     ///
     /// # Errors
-    /// [`BucketError`]. The key may have changed, and the call can be repeated. Nothing else was changed.
+    /// [`BucketError`]. Only the key and the stored retention may have changed. The call can be repeated.
     pub fn claim<'a>(
         destination: &'a Destination,
         cluster: &'a str,
+        retention: Retention,
     ) -> BoxFuture<'a, Result<u64, BucketError>> {
         Box::pin(async move {
             let mut bucket = Bucket::new(destination, xxhash_rust::xxh3::xxh3_64(&seal::random()))?;
@@ -169,10 +185,10 @@ impl Bucket {
                 Err(BucketError::NoBackup(url)) if !bucket.manifest_names().await?.is_empty() => {
                     return Err(BucketError::OtherCluster(url));
                 }
-                Err(BucketError::NoBackup(_)) => bucket.write_claim(cluster).await?,
+                Err(BucketError::NoBackup(_)) => bucket.write_claim(cluster, retention).await?,
                 found => drop(found?),
             }
-            let mut claim = bucket.read_claim().await?;
+            let mut claim = Claim { retention, ..bucket.read_claim().await? };
             if claim.cluster != cluster {
                 return Err(BucketError::OtherCluster(bucket.url));
             }
@@ -182,7 +198,7 @@ impl Bucket {
             }
             // Readers prefer the first copy, so a new key takes effect with the last write.
             for name in CLAIMS.into_iter().rev() {
-                if !bucket.read_copy(name).await.is_ok_and(|copy| copy.proof == claim.proof) {
+                if !bucket.read_copy(name).await.is_ok_and(|copy| copy == claim) {
                     bucket
                         .call(
                             bucket
@@ -196,7 +212,7 @@ impl Bucket {
         })
     }
 
-    async fn write_claim(&self, cluster: &str) -> Result<(), BucketError> {
+    async fn write_claim(&self, cluster: &str, retention: Retention) -> Result<(), BucketError> {
         if self.url.starts_with('/') {
             // Only the user of the nodes may read a new directory. If this fails, so does the next step.
             let _ = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.url);
@@ -204,8 +220,10 @@ impl Bucket {
         let id = self.seal.id;
         let is_encrypted = self.seal.secret.is_some();
         let proof = self.seal.close(CLAIM, &[]).into();
-        let object =
-            UNSEALED.close(CLAIM, &Claim { cluster: cluster.to_owned(), id, is_encrypted, proof }.encoded());
+        let object = UNSEALED.close(
+            CLAIM,
+            &Claim { cluster: cluster.to_owned(), id, is_encrypted, proof, retention }.encoded(),
+        );
         let put = async {
             match self.store.put_opts(&self.path(CLAIM), object.into(), PutMode::Create.into()).await {
                 Err(Error::AlreadyExists { .. }) => Ok(()),

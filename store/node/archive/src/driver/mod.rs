@@ -6,4 +6,4 @@ mod seal;
 mod settings;
 
 pub use bucket::{Bucket, BucketError};
-pub use settings::{Destination, Settings};
+pub use settings::{Destination, Retention, Settings};

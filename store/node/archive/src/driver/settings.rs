@@ -25,6 +25,20 @@ pub struct Destination {
     pub old_keys: Vec<String>,
 }
 
+/// The two times of [`Settings`]. The destination stores them, so they outlast a pause, or a backup to another one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Retention {
+    pub keep_s: u32,
+    pub interval_s: u32,
+}
+
+quorate_types::layout! { struct Retention { keep_s, interval_s } }
+
+impl Retention {
+    /// That of a new backup.
+    pub const DEFAULT: Retention = Retention { keep_s: 7 * 86_400, interval_s: 3600 };
+}
+
 /// What the default keyspace stores for all nodes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
