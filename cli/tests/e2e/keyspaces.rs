@@ -149,11 +149,10 @@ fn delete_and_undelete(cluster: &Cluster) {
     let id = show(cluster, "team")["id"].to_string();
     let has_tables = |at: usize| cluster[at].data.join("tables").join(&id).exists();
     answered(cluster, "delete team", "team\n", 0, "deleted in 24 h");
-    // Nodes keep the statuses of the others for a moment.
-    wait_until("a purge says what it removes", || {
-        let question = answered(cluster, "delete team --keep 0s", "no\n", 1, "is purged now");
-        question.contains("The deleted keyspace team with 2 keys (")
-    });
+    answered(cluster, "delete team --keep 0s", "no\n", 1, "The deleted keyspace team with 2 keys (");
+    check(cluster, "delete team --keep 0s --yes", 1, &format!("add --id {id}"));
+    check(cluster, "delete team --keep 20d --yes", 1, "undelete it first");
+    check(cluster, "delete team --yes", 0, "already deleted");
     check(cluster, "list", 0, "deleted, purged in 24 h");
     (0..NODES).for_each(|at| expect(cluster, at, 5, "GET first", "Error"));
     assert!((0..NODES).all(has_tables));

@@ -384,6 +384,11 @@ async fn delete_keyspace(
     }
     let found = list.iter().find(|keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id));
     let mut info = found.cloned().ok_or_else(|| refused(&not_found(name)))?;
+    // A repeated request would reach an older keyspace with the same name.
+    if info.state == KeyspacePhase::Deleted && keep_s == 0 && id.is_none() {
+        let text = format!("keyspace {name:?} is already deleted: to purge it, add ?id={}", info.id);
+        return Err(json_error(ErrorCode::Conflict, &text));
+    }
     let target = Target { name, id: Some(info.id) };
     let id = info.declaration.id;
     let was_serving = info.state == KeyspacePhase::Serving;

@@ -12,6 +12,7 @@ use quorate_command::args::duration;
 use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
+use quorate_control::jobs::DELETED_KEPT_S;
 use quorate_management::{Conversion, ConvertRequest, KeyspaceInfo, KeyspacePhase, MisfitInfo};
 use quorate_node::declaration::{ChangeRefusal, DATABASES_MAX, DEFAULT_KEYSPACE, Keyspace, Settings};
 use serde_json::{Value, json};
@@ -231,7 +232,7 @@ fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
   quorate keyspace delete carts
   quorate keyspace delete carts --keep 0s --yes
 
-Until its data is purged, the keyspace uses memory and disk space, and `quorate keyspace undelete` restores it. With `--keep 0s`, the command also purges a keyspace that was deleted earlier.")]
+Until its data is purged, the keyspace uses memory and disk space, and `quorate keyspace undelete` restores it. With `--keep 0s`, the command also purges a keyspace that was deleted earlier. Together with --yes, that needs --id.")]
 pub struct Delete {
     /// Name of the keyspace
     #[arg(value_parser = name)]
@@ -239,14 +240,29 @@ pub struct Delete {
     /// Only the keyspace with this id, such as the old data of a conversion. `quorate keyspace list` shows it
     #[arg(long)]
     id: Option<u32>,
-    /// How long the data is kept; 0s deletes it now
-    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "24h")]
-    keep: Duration,
+    /// How long the data is kept; 0s deletes it now [default: 24h]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    keep: Option<Duration>,
     #[command(flatten)]
     confirmation: Confirmation,
 }
 
 impl Delete {
+    /// Refuses what the command must not do, or cannot do, to a keyspace that is already deleted.
+    fn check_repetition(&self, was: &KeyspaceInfo) -> Result<(), Failure> {
+        let KeyspaceInfo { name, id, .. } = was;
+        let advice = match self.keep {
+            // A script that repeats its command would reach an older keyspace with the same name.
+            Some(Duration::ZERO) if self.id.is_none() && self.confirmation.yes => {
+                format!("To purge it now, add --id {id}")
+            }
+            None | Some(Duration::ZERO) => return Ok(()),
+            Some(_) => "To keep it for another time, undelete it first".to_owned(),
+        };
+        let left = time_left(was);
+        Err(Failure::new(format!("keyspace {name} is already deleted, and is purged in {left}. {advice}")))
+    }
+
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let list = api.list().await?;
         let name = &self.name;
@@ -258,7 +274,11 @@ impl Delete {
             )),
             None => refused(ChangeRefusal::NotFound { name: name.clone() }),
         })?;
-        let keep_s = self.keep.as_secs() + u64::from(self.keep.subsec_nanos() > 0);
+        let keep_s =
+            self.keep.map_or(DELETED_KEPT_S, |keep| keep.as_secs() + u64::from(keep.subsec_nanos() > 0));
+        if was.state == KeyspacePhase::Deleted {
+            self.check_repetition(was)?;
+        }
         let is_repeated =
             was.state == KeyspacePhase::Purged || was.state == KeyspacePhase::Deleted && keep_s > 0;
         if name == DEFAULT_KEYSPACE {
@@ -283,7 +303,7 @@ impl Delete {
         let now = api.post(&format!("/{name}/delete?id={}", was.id), &json!({ "keep_s": keep_s })).await?;
         let done = if is_repeated {
             format!("keyspace {name} was already deleted, so nothing has changed")
-        } else if self.id.is_some() && was.state == KeyspacePhase::Deleted {
+        } else if was.state == KeyspacePhase::Deleted {
             format!("purged the deleted keyspace {name} with the id {}", was.id)
         } else {
             format!("deleted keyspace {name}")

@@ -61,7 +61,10 @@ pub enum ChangeRefusal {
     Busy { name: String, job: JobId },
     #[error("keyspace {name:?} takes a database number from another keyspace, so a job must create it")]
     NeedsJob { name: String },
-    #[error("no deleted keyspace {name:?} has its data any more: restore it from a backup")]
+    #[error(
+        "no deleted keyspace {name:?} matches: `quorate keyspace list` shows those that still have their data, with their \
+         ids. Restore a purged one from a backup"
+    )]
     NotDeleted { name: String },
     #[error(
         "the newest deleted keyspace {name:?} has the data from before a conversion, without the writes since then: to serve that, run \

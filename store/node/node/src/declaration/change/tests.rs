@@ -146,7 +146,7 @@ fn a_deleted_name_is_free_when_no_member_serves_it() {
     assert_eq!(cluster.change(&undelete), Ok(first));
     cluster.change(&delete("team")).unwrap();
     cluster.change(&Change::Purge { id: first }).unwrap();
-    cluster.refuses(&undelete, "has its data any more");
+    cluster.refuses(&undelete, "no deleted keyspace");
     cluster.refuses(&team(), "n2 may still accept writes");
     cluster.confirm(2);
     assert!(cluster.change(&team()).unwrap() > first);
