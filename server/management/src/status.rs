@@ -5,8 +5,9 @@ use http::StatusCode;
 use http::request::Parts;
 use quorate_front_end::gate::Caller;
 use quorate_front_end::page::Page;
-use quorate_health::NodeStatus;
-use quorate_http::{JSON, response};
+use quorate_health::{NodeStatus, Reader};
+use quorate_http::{JSON, Query, response};
+use std::time::Duration;
 
 fn page(value: &impl serde::Serialize) -> Page {
     Page(response(StatusCode::OK, JSON, monitor::json(value)))
@@ -18,10 +19,15 @@ pub(super) async fn own(caller: Caller, _: Parts) -> Page {
 }
 
 /// The statuses of this node, and then of the members that respond to it.
-pub(super) async fn all(caller: Caller, _: Parts) -> Page {
-    let collected = monitor::collect(&caller.server).await;
-    let own = monitor::status(&caller.server).await;
+pub(super) async fn all(caller: Caller, request: Parts) -> Page {
     let reader = caller.reader();
+    // All members work for a fresh collection, so other users cannot ask for one.
+    let is_fresh = matches!(reader, Reader::Root) && Query::of(&request.uri).has("fresh");
+    let collected = match is_fresh {
+        true => monitor::collect_within(&caller.server, Duration::ZERO).await,
+        false => monitor::collect(&caller.server).await,
+    };
+    let own = monitor::status(&caller.server).await;
     page(
         &std::iter::once(&own)
             .chain(&collected.others)

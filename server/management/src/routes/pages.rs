@@ -6,7 +6,7 @@ use crate::locks::LockList;
 use crate::status::SlowRequests;
 use quorate_driver::AuditRecord;
 use quorate_health::{Health, NodeStatus};
-use quorate_http::{Content, ErrorCode, OPENAPI, Operation, Routes, Topic, json_of};
+use quorate_http::{Content, ErrorCode, OPENAPI, Operation, Parameter, Routes, Topic, Values, json_of};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
@@ -36,6 +36,11 @@ pub(super) const ROUTES: Routes<Action> = Routes {
         (
             Action::ListStatuses,
             Operation::new("GET", "/v1/statuses", "Get the facts of all nodes that respond")
+                .parameters(&[Parameter::query(
+                    "fresh",
+                    Values::Flag,
+                    "For root: ask the other nodes now, instead of using facts of the last second",
+                )])
                 .responses(&[(200, json_of::<Vec<NodeStatus>>())]),
         ),
         (

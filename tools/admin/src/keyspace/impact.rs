@@ -24,7 +24,7 @@ fn amount(keys: u64, len_bytes: u64, has_all_shards: bool) -> String {
 impl Impact {
     /// Without statuses, the texts say that the figures are unknown.
     pub async fn fetch(api: &Api) -> Impact {
-        let statuses: Vec<NodeStatus> = api.get("/v1/statuses").await.unwrap_or_default();
+        let statuses: Vec<NodeStatus> = api.get("/v1/statuses?fresh").await.unwrap_or_default();
         Impact { health: assess(&statuses, &[]), statuses }
     }
 
