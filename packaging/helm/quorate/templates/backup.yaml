@@ -1,7 +1,7 @@
 {{- $cluster := include "quorate.members" . | fromJson }}
 {{- if and .Values.backup.enabled (ne $cluster.state "restoring") }}
 {{- $claim := include "quorate.backupClaim" . }}
-{{- $save := list "snapshot" "save" "--all" "/backups/$(JOB_NAME)" (print "--keep-last=" (int .Values.backup.keep)) }}
+{{- $save := list "snapshot" "save" "--all" "/backups/$(JOB_NAME)" (print "--keep-last=" (int .Values.backup.keep)) "--yes" }}
 {{- $job := dict "context" . "commands" (list $save) "volumes" (dict "backups" $claim) -}}
 apiVersion: batch/v1
 kind: CronJob

@@ -1,4 +1,4 @@
-//! Deletes old backups, for `quorate snapshot save --keep-last`. The container image has no other program that could.
+//! Finds the snapshots that `--keep-last` deletes. The container image has no other program for it.
 
 use super::KEYSPACES_FILE;
 use std::fs;
@@ -7,12 +7,15 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// Deletes the oldest backups in `dir`, until `keep` are left. `new` always stays, even if a clock was wrong. Returns
-/// the others that stay, newest first.
+/// The snapshots in `dir` to delete, so that `keep` are left together with `new`, oldest first. `new` is never among
+/// them, even if a clock was wrong.
 ///
 /// # Errors
-/// If `dir` cannot be read, or a backup cannot be deleted.
-pub(super) fn delete_old(dir: &Path, new: &Path, keep: NonZeroUsize) -> io::Result<Vec<PathBuf>> {
+/// If `dir` exists, but cannot be read.
+pub(super) fn expired(dir: &Path, new: &Path, keep: NonZeroUsize) -> io::Result<Vec<PathBuf>> {
+    if !dir.try_exists()? {
+        return Ok(Vec::new());
+    }
     let mut others = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
@@ -21,30 +24,29 @@ pub(super) fn delete_old(dir: &Path, new: &Path, keep: NonZeroUsize) -> io::Resu
         }
     }
     others.sort();
-    let mut others: Vec<PathBuf> = others.into_iter().rev().map(|(_, path)| path).collect();
-    others.split_off(others.len().min(keep.get() - 1)).iter().try_for_each(fs::remove_dir_all)?;
-    Ok(others)
+    others.truncate(others.len().saturating_sub(keep.get() - 1));
+    Ok(others.into_iter().map(|(_, path)| path).collect())
 }
 
-/// When a backup was completed. `None` if the directory is incomplete, or contains anything else.
+/// When a snapshot was completed. `None` if the directory is incomplete, or contains anything else.
 fn saved_at(dir: &Path) -> Option<SystemTime> {
     let ends_in = |path: &Path, ending: &str| path.extension().is_some_and(|found| found == ending);
     let belongs = |path: &Path| path.ends_with(KEYSPACES_FILE) || ends_in(path, "db") || ends_in(path, "rdb");
-    let is_backup = !ends_in(dir, "part")
+    let is_snapshot = !ends_in(dir, "part")
         && dir.join("default.db").is_file()
         && fs::read_dir(dir).ok()?.all(|entry| entry.is_ok_and(|entry| belongs(&entry.path())));
-    fs::metadata(dir.join(KEYSPACES_FILE)).ok().filter(|_| is_backup)?.modified().ok()
+    fs::metadata(dir.join(KEYSPACES_FILE)).ok().filter(|_| is_snapshot)?.modified().ok()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{KEYSPACES_FILE, delete_old};
+    use super::{KEYSPACES_FILE, expired};
     use std::fs::{self, File};
     use std::num::NonZeroUsize;
     use std::time::{Duration, UNIX_EPOCH};
 
     #[test]
-    fn only_the_oldest_complete_backups_are_deleted() {
+    fn only_the_oldest_complete_snapshots_are_deleted() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = |name: &str| dir.path().join(name);
         let oldest_first = ["new", "notes", "settings", "d.part", "c", "b", "a"];
@@ -56,8 +58,7 @@ mod tests {
         }
         fs::write(path("notes/notes.txt"), "").expect("written");
         fs::remove_file(path("settings/default.db")).expect("removed");
-        let kept = delete_old(dir.path(), &path("new"), NonZeroUsize::new(3).expect("not zero"));
-        assert_eq!(kept.expect("deleted"), [path("a"), path("b")]);
-        assert_eq!(oldest_first.into_iter().filter(|name| !path(name).exists()).collect::<Vec<_>>(), ["c"]);
+        let expired = expired(dir.path(), &path("new"), NonZeroUsize::new(3).expect("not zero"));
+        assert_eq!(expired.expect("readable"), [path("c")]);
     }
 }

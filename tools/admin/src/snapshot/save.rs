@@ -85,6 +85,7 @@ impl Gaps {
 impl Args {
     pub(super) fn run(&self) -> Result<(), Failure> {
         self.confirmation.ask_to_replace(&self.file)?;
+        let expired = self.confirm_expired()?;
         let (saved, others) = block_on(async {
             let mut stop = StopSignals::listen()?;
             let save = async {
@@ -98,7 +99,7 @@ impl Args {
                     Err(failure) => Err(self.explain(failure).await),
                     saved => saved,
                 },
-                _ = stop.wait(&[]) => Err(Failure::new("stopped before the backup was complete")),
+                _ = stop.wait(&[]) => Err(Failure::new("stopped before the snapshot was complete")),
             }
         })?;
         self.print(&saved)?;
@@ -109,20 +110,34 @@ impl Args {
                 self.destination(true).display()
             )));
         }
-        if let Some(keep) = self.keep {
-            let older = retention::delete_old(dir_of(&self.file), &self.file, keep).map_err(|error| {
-                Failure::new(format!("the backup is complete, but older ones cannot be deleted: {error}"))
+        for dir in expired {
+            let name = dir.display();
+            fs::remove_dir_all(&dir).map_err(|error| {
+                Failure::new(format!("the snapshot is complete, but {name} cannot be deleted: {error}"))
             })?;
-            older.iter().for_each(|dir| eprintln!("kept {}", dir.display()));
+            eprintln!("deleted {name}");
         }
         if !others.is_empty() {
             let others = others.join(", ");
             eprintln!(
-                "The backup contains only the keyspace {DEFAULT_KEYSPACE}. Others have data, too: {others}. Save all of them with \
+                "The snapshot contains only the keyspace {DEFAULT_KEYSPACE}. Others have data, too: {others}. Save all of them with \
                  --all, or a single one with --keyspace NAME."
             );
         }
         Ok(())
+    }
+
+    /// The older snapshots that `--keep-last` deletes after this one is complete.
+    fn confirm_expired(&self) -> Result<Vec<PathBuf>, Failure> {
+        let Some(keep) = self.keep else { return Ok(Vec::new()) };
+        let dir = dir_of(&self.file);
+        let expired = retention::expired(dir, &self.file, keep)
+            .map_err(|error| Failure::new(format!("cannot read {}: {error}", dir.display())))?;
+        let names: Vec<String> = expired.iter().map(|path| path.display().to_string()).collect();
+        let names = if names.is_empty() { "none so far".to_owned() } else { names.join(", ") };
+        // A scheduled job without --yes must fail at its first run, and not weeks later.
+        self.confirmation.ask(&format!("This deletes the snapshots before the last {keep}: {names}."))?;
+        Ok(expired)
     }
 
     fn print(&self, saved: &[Saved]) -> Result<(), Failure> {
@@ -391,8 +406,8 @@ fn missing(saved: &[Saved]) -> Option<String> {
     (!named.is_empty()).then(|| named.join(", and "))
 }
 
-/// Creates a file beside the snapshot, which only its owner may read. It is removed when the result is dropped. Each run
-/// has its own one, because two runs may save to the same file.
+/// Creates a file beside the snapshot, which only its owner may read. It is removed when the result is dropped. Each
+/// run has its own one, because two runs may save to the same file.
 fn begin(dir: &Path, name: &OsStr) -> io::Result<NamedTempFile> {
     let mut prefix = name.to_owned();
     prefix.push(".");
