@@ -6,7 +6,7 @@ use serde_json::Value;
 #[test]
 fn no_order_is_half_done_although_services_and_a_node_fail() {
     let _turn = measure_alone();
-    let mut arguments = vec!["demo", "orders", "--rate", "1200", "--duration", "6s", "--json"];
+    let mut arguments = vec!["demo", "orders", "--per-minute", "1200", "--duration", "6s", "--json"];
     // The services use a real database, if there is one.
     let database = quorate_processes::postgres_database();
     arguments.extend(database.iter().flat_map(|url| ["--postgres", url.as_str()]));

@@ -46,7 +46,7 @@ const FAULTS: [(u32, Fault); 5] = [
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate demo orders
-  quorate demo orders --rate 12000 --duration 1m
+  quorate demo orders --per-minute 12000 --duration 1m
   quorate demo orders --html orders.html
   quorate demo orders --bad-orders 10
   quorate demo orders --in-flight 64
@@ -55,7 +55,7 @@ const FAULTS: [(u32, Fault); 5] = [
 pub(super) struct Args {
     /// Orders per minute
     #[arg(long, value_name = "N", default_value = "5000", value_parser = clap::value_parser!(u32).range(60..=100_000))]
-    rate: u32,
+    per_minute: u32,
     /// How long customers place orders
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = duration)]
     duration: Duration,
@@ -64,7 +64,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "PERCENT", conflicts_with = "in_flight", value_parser = clap::value_parser!(u32).range(0..=40))]
     bad_orders: Option<u32>,
     /// Measure the throughput instead: keep this number of orders in flight, without any trouble
-    #[arg(long, value_name = "N", conflicts_with = "rate", value_parser = clap::value_parser!(u16).range(1..=4096))]
+    #[arg(long, value_name = "N", conflicts_with = "per_minute", value_parser = clap::value_parser!(u16).range(1..=4096))]
     in_flight: Option<u16>,
     /// Number of nodes, for the throughput. With one, there is only one copy of the data
     #[arg(long, value_name = "N", requires = "in_flight", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=3))]
@@ -130,7 +130,7 @@ impl Args {
     async fn play(&self, nodes: Vec<String>, redis: String, children: &Children) -> Result<Ended, Failure> {
         let mut shop = Shop::open(nodes, self.postgres.as_ref(), Some(&redis)).await?;
         let started = Instant::now();
-        let mut orders = tokio::time::interval(Duration::from_secs(60) / self.rate);
+        let mut orders = tokio::time::interval(Duration::from_secs(60) / self.per_minute);
         let mut seconds = tokio::time::interval(Duration::from_secs(1));
         let mut faults = FAULTS.into_iter().filter(|_| self.bad_orders.is_none()).peekable();
         shop.set_bad_orders(self.bad_orders.unwrap_or_default());

@@ -116,7 +116,11 @@ impl Args {
     async fn read_redis(&self, data: &RedisKeys, json: bool) -> Result<(), Failure> {
         let is_ordered =
             self.keys.range_end.is_some() || self.keys.from_key || self.sort_by.is_some() || self.descending;
-        if is_ordered || self.revision != 0 || self.serializable {
+        if self.serializable {
+            return Err(Failure::Usage(
+                "--serializable is for etcd keys: Redis data is read at its level".to_owned(),
+            ));
+        } else if is_ordered || self.revision != 0 {
             return Err(Failure::Usage(
                 "Redis data has no ranges, order or revisions: give a key or --prefix".to_owned(),
             ));

@@ -94,7 +94,7 @@ fn print_responses(out: &mut impl Write, response: &pb::TxnResponse) -> io::Resu
     for part in response.responses.iter().filter_map(|op| op.response.as_ref()) {
         match part {
             Response::ResponsePut(_) => writeln!(out, "put: OK")?,
-            Response::ResponseDeleteRange(deleted) => writeln!(out, "del: {} deleted", deleted.deleted)?,
+            Response::ResponseDeleteRange(deleted) => writeln!(out, "delete: {} deleted", deleted.deleted)?,
             Response::ResponseRange(range) => {
                 writeln!(out, "get: {} found", range.count)?;
                 for kv in &range.kvs {
@@ -111,7 +111,7 @@ fn txn_json(response: &pb::TxnResponse) -> Value {
     let part = |op: &pb::ResponseOp| match &op.response {
         Some(Response::ResponsePut(put)) => json!({ "put": put_json(put) }),
         Some(Response::ResponseRange(range)) => json!({ "get": range_json(range) }),
-        Some(Response::ResponseDeleteRange(deleted)) => json!({ "del": delete_json(deleted) }),
+        Some(Response::ResponseDeleteRange(deleted)) => json!({ "delete": delete_json(deleted) }),
         Some(Response::ResponseTxn(nested)) => json!({ "txn": txn_json(nested) }),
         None => Value::Null,
     };
