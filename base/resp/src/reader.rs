@@ -48,7 +48,9 @@ pub enum Malformed {
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Malformed::UnknownKind(byte) => write!(f, "a reply cannot start with byte {byte:#04x}"),
+            Malformed::UnknownKind(byte) => {
+                write!(f, "a reply cannot start with byte {byte:#04x}: is this a Redis port?")
+            }
             Malformed::BadNumber => write!(f, "a number, length or count is not valid"),
             Malformed::BadEnd => write!(f, "a line or string does not end where it should"),
             Malformed::TooDeep => write!(f, "arrays are nested too deep"),

@@ -46,6 +46,7 @@ impl Args {
   quorate keyspace explain
   quorate keyspace explain keyspaces.toml
   quorate keyspace explain keyspaces.toml --json
+  quorate keyspace list --toml > cluster.toml && quorate keyspace explain cluster.toml
 
 A declaration file:
   [[keyspace]]
@@ -66,6 +67,11 @@ pub(crate) struct Explain {
 impl Explain {
     fn run(&self) -> Result<(), Failure> {
         let file = local_cluster::declaration_file(Path::new(DATA_DIR), self.file.as_deref());
+        if self.file.is_none() {
+            eprintln!(
+                "This reads no cluster. For a running one, explain the output of `quorate keyspace list --toml`."
+            );
+        }
         let plan = quorate_node::plan::Plan::of(&declarations(file.as_deref())?);
         match self.json {
             true => println!("{}", plan.to_json()),

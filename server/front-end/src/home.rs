@@ -67,7 +67,7 @@ impl Home {
             let synced = Box::pin(server.handle.sync_catalog()).await;
             synced.map_err(|failure| json_error(ErrorCode::Unavailable, &failure.to_string()))?;
         }
-        let text = "sagas, idempotency keys, rate limits and locks need a keyspace with etcd keys: \
+        let text = "the keyspace does not exist, or has Redis data. Sagas, idempotency keys, rate limits and locks need etcd keys: \
                     `quorate user show` lists the homes of a user, and `quorate keyspace list` the keyspaces";
         let served = find().ok_or_else(|| json_error(ErrorCode::KeyspaceNotFound, text))?;
         request.extensions.get().into_iter().for_each(|arrival: &Arrival| arrival.enter(&served.keyspace));

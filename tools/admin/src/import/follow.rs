@@ -20,7 +20,7 @@ use crate::load::{failed, now, on_thread};
 use futures_util::future::{join_all, try_join_all};
 use quorate_backup::{DumpReader, Mirror, ValueFile};
 use quorate_command::failure::Failure;
-use quorate_command::output::{counted, grouped, progress_line, text};
+use quorate_command::output::{counted, progress_line, text};
 use quorate_control::jobs::Stop;
 use quorate_node::declaration::DATABASES_MAX;
 use quorate_redis_client::JoinError;
@@ -321,7 +321,7 @@ impl Follower<'_> {
         if self.streams.iter().any(|stream| stream.changes.is_in_transaction()) {
             return Err(Failure::new("the changes of the source end in the middle of a transaction"));
         }
-        self.import.args.say(&format!("applied {} commands", grouped(self.applied)));
+        self.import.args.say(&format!("applied {}", counted(self.applied as usize, "command", "commands")));
         Ok(())
     }
 

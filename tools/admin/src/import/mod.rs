@@ -38,7 +38,8 @@ pub struct Command {
     /// etcd+unix://PATH name a Unix socket. Or dump files (RDB): for a Redis Cluster, one of each primary
     #[arg(value_name = "URL|FILE", required = true)]
     sources: Vec<String>,
-    /// Addresses of nodes that get the data, comma-separated [default: the nodes of --endpoints, or this machine]
+    /// Addresses of nodes that get the data, comma-separated. Redis data needs their Redis ports
+    /// [default: the nodes of --endpoints, or this machine]
     #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
     to: Vec<String>,
     /// Apply changes of the source until this command is stopped
