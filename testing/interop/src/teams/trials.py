@@ -99,10 +99,12 @@ def programs():
 
     def is_compacted(team):
         try:
-            cluster.root(f"kv get /registry/ --prefix --rev 2 --keyspace {team}")
+            cluster.root(f"kv get /registry/ --prefix --revision 2 --keyspace {team}")
             return False
         except RuntimeError as error:
-            return "compacted" in str(error)
+            if "compacted" not in str(error):
+                raise
+            return True
 
     def check_compacted():
         assert is_compacted("red")
