@@ -34,7 +34,8 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
 pub struct ScrubRequest {
     /// Names. Empty for all members.
     pub members: Vec<String>,
-    /// That of an earlier response, to follow its passes. Without it, new ones begin.
+    /// That of an earlier response, to follow its passes. Without it, new ones begin. A member that is done in its
+    /// first report has used this id before: begin again.
     pub id: Option<u64>,
 }
 
@@ -87,11 +88,12 @@ pub(crate) async fn respond(caller: Caller, _: Route<Action>, request: Request) 
     {
         return Err(invalid(&format!("no member is called {unknown:?}")).into());
     }
-    // These reports are from before the request, so the first response has only earlier findings.
+    // These reports are from before the request, so the first one of a member has only earlier findings.
     let mut reports = handle.recovery_reports(false).await;
     let next_id = reports.values().map(|report| report.scrub.requested + 1).fold(handle.unix_s(), u64::max);
     let id = wanted.id.map_or(next_id, |id| id.min(next_id));
-    handle.request_scrub(&members.iter().map(|member| member.id).collect(), id);
+    let responding = members.iter().map(|member| member.id).filter(|member| reports.contains_key(member));
+    handle.request_scrub(&responding.collect(), id);
     let of_member = |member: Member| {
         let report = reports.remove(&member.id);
         let is_done = report.as_ref().is_some_and(|report| report.scrub.finished >= id);

@@ -7,6 +7,7 @@ use quorate_command::output::print_json;
 use quorate_health::text::bytes;
 use quorate_management::{MemberScrub, ScrubProgress, ScrubRequest};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,15 +32,15 @@ pub(crate) struct Args {
 impl Args {
     pub(super) async fn run(&self, connection: &ConnectionArgs, json: bool) -> Result<(), Failure> {
         let api = Api::new(connection)?;
-        let request = |id| json!(ScrubRequest { members: self.members.clone(), id });
-        let before: ScrubProgress = api.send("/v1/scrub", Some(&request(None))).await?;
-        let mut after = follow(&api, &request(Some(before.id))).await?;
+        let mut run = Run::new(self.members.clone());
+        run.observe(&api.send("/v1/scrub", Some(&json!(run.request))).await?);
+        let mut after = follow(&api, &mut run).await?;
         after.members.sort_by(|one, other| one.name.cmp(&other.name));
         if json {
             print_json(&json!(after))?;
         } else {
             for member in &after.members {
-                print(member, before.members.iter().find(|earlier| earlier.name == member.name));
+                print(member, run.first_reports.get(&member.name));
             }
         }
         match after.members.iter().all(is_sound) {
@@ -51,16 +52,48 @@ impl Args {
     }
 }
 
+/// Tells the passes and findings of this command from earlier ones.
+struct Run {
+    /// The next one.
+    request: ScrubRequest,
+    /// By the name of the member. Each is from before that member got a request.
+    first_reports: BTreeMap<String, MemberScrub>,
+}
+
+impl Run {
+    fn new(members: Vec<String>) -> Run {
+        Run { request: ScrubRequest { members, id: None }, first_reports: BTreeMap::new() }
+    }
+
+    /// Returns false if `progress` counts an earlier pass. The next request then begins new ones.
+    fn observe(&mut self, progress: &ScrubProgress) -> bool {
+        // The id is new only to the members that responded when it was chosen.
+        let mut is_id_new = true;
+        for member in progress.members.iter().filter(|member| member.scrub.is_some()) {
+            if !member.is_done {
+                self.first_reports.entry(member.name.clone()).or_insert_with(|| member.clone());
+            }
+            is_id_new &= self.first_reports.contains_key(&member.name);
+        }
+        self.request.id = is_id_new.then_some(self.request.id.unwrap_or(progress.id));
+        is_id_new
+    }
+}
+
 fn is_sound(member: &MemberScrub) -> bool {
     member.is_done && !member.is_damaged && member.scrub.as_ref().is_some_and(|scrub| scrub.error.is_none())
 }
 
-async fn follow(api: &Api, request: &serde_json::Value) -> Result<ScrubProgress, Failure> {
+async fn follow(api: &Api, run: &mut Run) -> Result<ScrubProgress, Failure> {
     let mut read_at = Instant::now();
     let mut reported_at = Instant::now();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let progress: ScrubProgress = repeated(async || api.send("/v1/scrub", Some(request)).await).await?;
+        let request = json!(run.request);
+        let progress: ScrubProgress = repeated(async || api.send("/v1/scrub", Some(&request)).await).await?;
+        if !run.observe(&progress) {
+            continue;
+        }
         let reading = progress.members.iter().filter(|member| !member.is_done);
         let reading = reading.filter_map(|member| {
             Some(format!("{} has read {}", member.name, bytes(member.scrub.as_ref()?.read_bytes?)))
@@ -98,4 +131,28 @@ fn print(member: &MemberScrub, before: Option<&MemberScrub>) {
         }
     }
     found.iter().for_each(|found| println!("  {}", found.description));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MemberScrub, Run, ScrubProgress};
+
+    /// `is_done` is `None` if the member does not respond.
+    fn progress(id: u64, is_done: Option<bool>) -> ScrubProgress {
+        let scrub = is_done.map(|_| quorate_health::status::ScrubStatus::default());
+        let member =
+            MemberScrub { name: "n2".to_owned(), is_done: is_done == Some(true), is_damaged: false, scrub };
+        ScrubProgress { id, members: vec![member] }
+    }
+
+    #[test]
+    fn an_earlier_pass_of_a_late_member_does_not_count() {
+        let mut run = Run::new(Vec::new());
+        assert!(run.observe(&progress(7, None)));
+        assert!(!run.observe(&progress(7, Some(true))));
+        assert_eq!(run.request.id, None);
+        assert!(run.observe(&progress(8, Some(false))));
+        assert!(run.observe(&progress(8, Some(true))));
+        assert_eq!(run.request.id, Some(8));
+    }
 }
