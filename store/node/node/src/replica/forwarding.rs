@@ -7,7 +7,8 @@
 //!
 //! **Invariants:** no write is executed twice. It is sent to another replica only if the first one has certainly not
 //! executed it. No write is executed long after its client got an error, because it would overwrite newer data. A
-//! partition can delay a message for seconds, so replicas refuse old requests.
+//! partition can delay a message for seconds, so replicas refuse old requests. They also refuse those from before their
+//! restart, because they have forgotten which ones they have seen.
 //!
 //! Replicas that the failure detector suspects are used last. A slow read is also sent to a second replica (a hedged
 //! request), if both have equally good data: because the read belongs to a session, or because it contacts several
@@ -62,6 +63,8 @@ pub struct Forwarding {
     /// Reads contact several replicas, whichever one executes them.
     has_quorum_reads: bool,
     sweep_at: Option<Time>,
+    /// When this replica was opened, unless it is new.
+    pub(super) reopened_at: Option<Time>,
 }
 
 impl Forwarding {
@@ -78,6 +81,7 @@ impl Forwarding {
             unreachable: Arc::default(),
             has_quorum_reads,
             sweep_at: None,
+            reopened_at: None,
         }
     }
 
@@ -230,6 +234,17 @@ impl Forwarding {
     ) -> Vec<QuorumRequest> {
         let quorum = batch.quorum;
         let Some(requests) = self.forwarder.receive(from, sent_at, batch) else { return Vec::new() };
+        let mut may_be_duplicate = self.reopened_at.is_some_and(|reopened_at| sent_at < reopened_at);
+        bug!(DUPLICATE_AFTER_RESTART, may_be_duplicate = false);
+        if may_be_duplicate {
+            for request in requests {
+                // The outcome of a write is unknown, so its sender must not try another replica.
+                let failure =
+                    if request.body.is_read() { RequestFailure::NoLeader } else { RequestFailure::TimedOut };
+                fail(self.group, request.origin, failure, out);
+            }
+            return Vec::new();
+        }
         let mut is_late = now.since(sent_at) >= RESPONSE_TIMEOUT;
         bug!(LATE_REQUEST_EXECUTED, is_late = false);
         if is_late {

@@ -142,6 +142,8 @@ impl Replica {
         data.observe(stored.clock);
         data.set_cache_limit(protocol.max_recent_bytes / RECENT_PER_CACHED_BYTE);
         let records = log::replay(entries, &stored, &mut data, rows.tables(), &mut guard)?;
+        // A replica logs its incarnation before its first write.
+        let has_run_before = is_damaged || !records.is_empty() || stored.position.0 > 0;
         let recovered = leaderless::Recovered {
             version: stored.version,
             position: stored.position,
@@ -158,7 +160,8 @@ impl Replica {
             core.on_damaged();
         }
         let responses = Responses::new(id, is_in_memory, core.position());
-        let forwarding = Forwarding::new(id, protocol.read_quorum > 1, seeds.next_u64());
+        let mut forwarding = Forwarding::new(id, protocol.read_quorum > 1, seeds.next_u64());
+        forwarding.reopened_at = has_run_before.then_some(now);
         Ok(Replica {
             id,
             admission: crate::declaration::Admission::default(),
