@@ -101,6 +101,8 @@ pub struct BackupRequest {
 pub struct BackupInfo {
     /// `None` without a continuous backup. The two times then are 0.
     pub url: Option<String>,
+    /// The URL of the S3 server. `None` for a directory, or if each node takes it from its environment.
+    pub endpoint: Option<String>,
     pub keep_s: u32,
     pub interval_s: u32,
     pub encrypted: bool,
@@ -142,6 +144,7 @@ fn info(server: &Server) -> Response {
     let info =
         server.handle.backup_settings().map(|Settings { destination, keep_s, interval_s, .. }| BackupInfo {
             url: Some(destination.url),
+            endpoint: destination.endpoint,
             keep_s,
             interval_s,
             encrypted: destination.key.is_some(),

@@ -105,7 +105,8 @@ impl<'a> Archive<'a> {
                 let bucket = context.runtime.block_on(Bucket::open(&from)).map_err(failed)?;
                 let url = Some(from.url);
                 let encrypted = from.key.is_some();
-                (Some(bucket), BackupInfo { url, encrypted, unix_ms: moment::now(), ..BackupInfo::default() })
+                let none = BackupInfo { unix_ms: moment::now(), ..BackupInfo::default() };
+                (Some(bucket), BackupInfo { url, endpoint: from.endpoint, encrypted, ..none })
             }
         };
         if info.url.is_none() {

@@ -103,14 +103,18 @@ fn send(context: &Context, request: &BackupRequest) -> Result<BackupInfo, Failur
 /// The reasons to ask first. `stored` has the times that the new destination has had so far.
 fn risks(running: &BackupInfo, stored: &BackupInfo, request: &BackupRequest) -> Vec<String> {
     let mut risks = Vec::new();
-    let new_url = request.destination.url.trim_end_matches('/');
-    if let Some(url) = running.url.as_ref().filter(|url| url.trim_end_matches('/') != new_url) {
+    let new_location = location(&request.destination.url, request.destination.endpoint.as_deref());
+    let old_location = running.url.as_deref().map(|url| location(url, running.endpoint.as_deref()));
+    let left_location = old_location.filter(|old| *old != new_location);
+    if let Some(left) = &left_location {
         risks.push(format!(
-            "This stops the backup in {url}. Its moments stay there, and a restore needs --from."
+            "This stops the backup in {left}. Its moments stay there, and a restore needs --from."
         ));
-        if running.encrypted && request.destination.key.is_none() {
-            risks.push("Unlike that one, the new backup is not encrypted.".to_owned());
-        }
+    }
+    // The running backup refuses a request without its key, unless somebody has emptied its bucket.
+    let is_another_backup = left_location.is_some() || stored.keep_s == 0;
+    if is_another_backup && running.encrypted && request.destination.key.is_none() {
+        risks.push("Unlike the present one, the new backup is not encrypted.".to_owned());
     }
     if let Some(keep_s) = request.keep_s.filter(|keep_s| *keep_s < stored.keep_s) {
         let [was, now] = [stored.keep_s, keep_s].map(|seconds| time(u64::from(seconds) * 1000));
@@ -119,6 +123,15 @@ fn risks(running: &BackupInfo, stored: &BackupInfo, request: &BackupRequest) -> 
         ));
     }
     risks
+}
+
+/// Names a destination. Two S3 servers can have buckets with the same name.
+fn location(url: &str, endpoint: Option<&str>) -> String {
+    let url = url.trim_end_matches('/');
+    match endpoint {
+        Some(endpoint) => format!("{url} at {}", endpoint.trim_end_matches('/')),
+        None => url.to_owned(),
+    }
 }
 
 /// Why a node cannot store its part of the backup. A node that is merely behind reports nothing.
@@ -153,5 +166,32 @@ impl Disable {
             format!("the backup has stopped; its objects stay, and can be read with --from {url}")
         });
         context.print(&text, &json!({ "url": before.url }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BackupInfo, json, risks};
+
+    #[test]
+    fn another_server_or_an_emptied_bucket_is_another_backup() {
+        let running = BackupInfo {
+            url: Some("s3://b/p".to_owned()),
+            endpoint: Some("https://one".to_owned()),
+            encrypted: true,
+            ..BackupInfo::default()
+        };
+        for (endpoint, key, keep_s, expect_move, expect_plain) in [
+            (Some("https://one/"), Some("key"), 60, false, false),
+            (Some("https://two"), Some("key"), 60, true, false),
+            (None, None, 60, true, true),
+            (Some("https://one"), None, 0, false, true),
+        ] {
+            let request = json!({ "destination": { "url": "s3://b/p/", "endpoint": endpoint, "key": key } });
+            let stored = BackupInfo { keep_s, ..BackupInfo::default() };
+            let text = risks(&running, &stored, &serde_json::from_value(request).unwrap()).concat();
+            assert_eq!(text.contains("stops the backup in s3://b/p at https://one."), expect_move, "{text}");
+            assert_eq!(text.contains("not encrypted"), expect_plain, "{text}");
+        }
     }
 }
