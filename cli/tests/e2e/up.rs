@@ -105,7 +105,10 @@ fn up_resumes_its_data_and_guards_it() {
 fn check_backup(endpoint: &str, dir: &Path) {
     let [client, peer, redis] = std::array::from_fn(|_| free_address());
     printed(&format!("kv put place here --endpoints {endpoint}"));
-    let saved = printed_in(dir, &format!("snapshot save --all backup --json --endpoints {endpoint}"));
+    let save = format!("snapshot save --all --json --endpoints {endpoint}");
+    printed_in(dir, &format!("{save} older"));
+    let saved = printed_in(dir, &format!("{save} backup --keep-last 1 --yes"));
+    assert!(!dir.join("older").exists());
     let saved: Value = serde_json::from_str(&saved).unwrap();
     let names: Vec<&str> =
         saved.as_array().unwrap().iter().filter_map(|file| file["keyspace"].as_str()).collect();
