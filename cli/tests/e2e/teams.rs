@@ -188,6 +188,7 @@ fn quotas(cluster: &Cluster) {
     root(cluster, &format!("{again} --keep-rights"));
     root(cluster, "kv put k v --keyspace small");
     check(cluster, "root", "kv compact 9000000000000000000 --yes --keyspace small", false, "future revision");
+    check(cluster, "root", "snapshot save small.rdb --for-valkey --keyspace small", false, "has etcd keys");
     root(cluster, "user delete small --yes");
     assert!(!root(cluster, "role list").contains("small"));
 }
