@@ -186,9 +186,9 @@ impl Args {
         let keyspace = self.connection.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE).to_owned();
         let (len_bytes, gaps) = self.receive_available(self.connection.client()?, &keyspace, &part).await?;
         if self.for_valkey && !dumps::is_one(part.path()) {
-            return Err(Failure::Usage(format!(
-                "--for-valkey needs Redis data, but {keyspace} has etcd keys: choose another with --keyspace"
-            )));
+            return Err(Failure::Usage(
+                "--for-valkey needs Redis data, but this keyspace has etcd keys: use --keyspace".to_owned(),
+            ));
         }
         let mut saved = Saved { keyspace, file: PathBuf::new(), len_bytes, gaps };
         self.note_stale_shards(std::slice::from_mut(&mut saved)).await?;
