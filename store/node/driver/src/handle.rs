@@ -3,7 +3,7 @@
 use crate::audit::{AUDIT_LEN_BYTES, AuditLog};
 use crate::clock::Clock;
 use crate::config::{NodeConfig, Timing};
-use crate::early_messages::EarlyMessages;
+use crate::inbox::Event;
 use crate::meters::Meters;
 use crate::peer_directory::PeerDirectory;
 use crate::pubsub::PubSub;
@@ -15,11 +15,11 @@ use quorate_consensus::raft::Configuration;
 use quorate_control::monitor::MemberHealth;
 use quorate_kv::Quota;
 use quorate_membership::Member;
-use quorate_node::AutoCompaction;
 use quorate_node::links::LinkStatus;
+use quorate_node::{AutoCompaction, EarlyMessages};
 use quorate_storage::FreeSpace;
 use quorate_trace::Tracer;
-use quorate_types::{ClusterId, GroupId, NodeId};
+use quorate_types::{ClusterId, GroupId, Lock, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -48,7 +48,7 @@ pub(crate) struct HandleInner {
     pub in_force: watch::Sender<u64>,
     /// Locked while this node proposes a change of the catalog.
     pub changing: tokio::sync::Mutex<()>,
-    pub early_messages: EarlyMessages,
+    pub early_messages: Mutex<EarlyMessages>,
     pub audit: Arc<AuditLog>,
     /// New shards, until their executors take them.
     pub opening: Mutex<BTreeMap<GroupId, Arc<ShardHandle>>>,
@@ -82,7 +82,7 @@ impl HandleInner {
             generations: watch::Sender::default(),
             in_force: watch::Sender::default(),
             changing: tokio::sync::Mutex::default(),
-            early_messages: EarlyMessages::default(),
+            early_messages: Mutex::default(),
             opening: Mutex::default(),
         }
     }
@@ -90,6 +90,15 @@ impl HandleInner {
     /// The registry was replaced.
     pub fn publish_generation(&self) {
         self.generations.send_replace(self.generation.fetch_add(1, Ordering::SeqCst) + 1);
+    }
+
+    /// Passes on the messages that have waited for the shards in `registry`.
+    pub fn deliver_early_messages(&self, registry: &Registry) {
+        // The lock keeps them in order.
+        let mut early_messages = self.early_messages.hold();
+        for (group, input) in early_messages.take(|group| registry.shards.contains_key(&group)) {
+            registry.shards[&group].inbox.complete_while_busy(Event::Input(input));
+        }
     }
 }
 

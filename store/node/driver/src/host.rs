@@ -104,7 +104,7 @@ impl Host {
         // A client that finds its keyspace retired finds the new one in the registry.
         retired.iter().chain(&purged).for_each(|hosted| hosted.retire());
         self.node.publish_generation();
-        self.node.early_messages.deliver(&registry);
+        self.node.deliver_early_messages(&registry);
         for shard in purged.iter().flat_map(|hosted| hosted.shards.iter()) {
             shard.apply.close();
             shard.group.release_data();

@@ -48,7 +48,6 @@ mod crash_loop;
 mod defragment;
 mod deliveries;
 mod disk_space;
-mod early_messages;
 mod embedded;
 mod executor;
 mod executor_thread;

@@ -16,6 +16,7 @@ pub mod bugs;
 mod coverage_points;
 mod crash_loop;
 pub mod declaration;
+mod early_messages;
 mod elections;
 mod envelope;
 pub mod forced_recovery;
@@ -52,6 +53,7 @@ pub use coverage_points::COVERAGE_POINTS;
 pub use crash_loop::entry_id::{EntryId, InvalidEntryId};
 pub use crash_loop::summary::EntrySummary;
 pub use crash_loop::{CrashRecovery, EntryGuard, EntryRecorder};
+pub use early_messages::EarlyMessages;
 pub use group::Group;
 pub use group::restore::{RecoveredLog, restore};
 pub use input::{

@@ -56,7 +56,13 @@ pub fn broken_link(seed: u64, options: &DrawOptions) -> Option<Scenario> {
     let NetworkSettings { regions, region_us, .. } = drawn.settings.network.clone();
     let region_us = region_us.min(REGION_MAX_US);
     let network = NetworkSettings { regions, region_us, jitter_us: JITTER_US, ..NetworkSettings::default() };
-    let settings = Settings { network, detours: true, failure_detector: true, ..Settings::plain(nodes) };
+    let settings = Settings {
+        network,
+        detours: true,
+        early_messages: true,
+        failure_detector: true,
+        ..Settings::plain(nodes)
+    };
     let note = drawn.note.replace("faults: none", "faults: one broken link");
     Some(Scenario { note, settings, faults, core: (1..=nodes).collect(), ..drawn })
 }

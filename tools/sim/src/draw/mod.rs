@@ -181,6 +181,7 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
         None => links::broken_link(seed, options).unwrap_or_else(|| {
             let mut scenario = draw_product(seed, options);
             scenario.settings.detours = links::has_detours(seed, options);
+            scenario.settings.early_messages = scenario.settings.detours;
             scenario.settings.inline_steps = inline_steps(seed);
             bursts::add(seed, &mut scenario);
             if options.faults.contains(&FaultClass::Wipe) {

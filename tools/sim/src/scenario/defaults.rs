@@ -30,6 +30,7 @@ impl Default for Settings {
             stalls: false,
             failure_detector: false,
             detours: false,
+            early_messages: false,
             inline_steps: 0,
             backup: false,
             healing: false,

@@ -46,6 +46,10 @@ pub struct Settings {
     /// Whether the nodes route around broken links, and refuse requests while they are cut off, as in production.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub detours: bool,
+    /// Whether messages wait for a shard that their node has not opened yet. Otherwise they are lost, as with a full
+    /// queue in production.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub early_messages: bool,
     /// The allowance of connections that execute their own Redis requests, in steps. 0: all requests take the queue.
     pub inline_steps: u64,
     /// Whether the cluster has a continuous backup, in a bucket that fails from time to time.

@@ -184,6 +184,9 @@ impl World {
                 .on_started(now, id, &replica);
             running.add_replica(local, replica, &mut effects);
         }
+        for (_, input) in running.take_early_messages() {
+            env.timeline.schedule_local(host.incarnation(), 0, Local::Report(input));
+        }
         self.on_stepped(id, None, effects);
     }
 }

@@ -443,7 +443,18 @@ impl World {
         match message {
             message if Monitor::handles(&message) => self.send_to_monitor(to, from, sent_at, message),
             PeerMessage::PubSub(message) => self.on_pubsub(to, from, message),
-            message => self.step(to, Input::Peer { from, group, message, sent_at }),
+            message => self.step_or_keep(to, Input::Peer { from, group, message, sent_at }),
+        }
+    }
+
+    /// Passes a message to its shard, or keeps it until the node has opened that.
+    fn step_or_keep(&mut self, id: NodeId, input: Input) {
+        let Some(running) = &mut self.hosts[&id].running else { return };
+        let is_early = input.group().is_some_and(|group| !running.has_opened(group));
+        if is_early && self.env.scenario.settings.early_messages {
+            running.early_messages.push(input);
+        } else {
+            self.step(id, input);
         }
     }
 

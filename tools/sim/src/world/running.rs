@@ -17,7 +17,7 @@ use super::{MS, coverage_points};
 use crate::violation::Invariant;
 use quorate_control::monitor::{Advice, Monitor};
 use quorate_membership::{ClusterMetadata, ClusterVersion, KnownMembers};
-use quorate_node::{Effect, Group, Input, Machine, Node, Replica, Shard};
+use quorate_node::{EarlyMessages, Effect, Group, Input, Machine, Node, Replica, Shard};
 use quorate_recovery::{Bootstrap, CatalogFollower, Log};
 use quorate_table::Persist;
 use quorate_types::{GroupId, LogIndex, Time};
@@ -32,6 +32,7 @@ const PERSIST_MAX_NS: u64 = 30 * MS;
 
 pub struct Running {
     pub node: Node,
+    pub early_messages: EarlyMessages,
     /// The log of all shards.
     pub log: LogWorker,
     /// The members that the node knows.
@@ -82,6 +83,7 @@ impl Running {
         Running {
             owner,
             node: Node::new(),
+            early_messages: EarlyMessages::default(),
             machines: BTreeMap::new(),
             replica_tables: BTreeMap::new(),
             has_failed_replica: false,
@@ -121,6 +123,12 @@ impl Running {
     pub fn add_replica(&mut self, local: Time, replica: Replica, out: &mut Vec<Effect>) {
         self.replica_tables.insert(replica.id(), replica.persist_handle());
         self.node.add(local, Shard::Leaderless(Box::new(replica)), out);
+    }
+
+    /// Removes the messages that have waited for shards that are open now.
+    pub fn take_early_messages(&mut self) -> Vec<(GroupId, Input)> {
+        let Running { early_messages, machines, replica_tables, .. } = self;
+        early_messages.take(|shard| machines.contains_key(&shard) || replica_tables.contains_key(&shard))
     }
 
     /// Stops a shard. Its requests get no response.

@@ -118,6 +118,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         stalls: false,
         failure_detector: false,
         detours: false,
+        early_messages: false,
         backup: false,
         healing: false,
         repair_after_ms: 0,

@@ -445,9 +445,14 @@ impl Accepted {
             }
             message => {
                 let shard = node.registry.load().shards.get(&group).cloned();
-                match shard {
-                    Some(shard) => shard.inbox.message(Event::Input(input(message))).await,
-                    None => node.early_messages.push(input(message)),
+                if let Some(shard) = shard {
+                    return shard.inbox.message(Event::Input(input(message))).await;
+                }
+                node.early_messages.hold().push(input(message));
+                // Another thread may have opened the shard meanwhile, and found no message for it.
+                let registry = node.registry.load();
+                if registry.shards.contains_key(&group) {
+                    node.deliver_early_messages(&registry);
                 }
             }
         }
