@@ -54,7 +54,8 @@ impl Usage {
         let has_grown = self.resident > known.resident + known.resident / GROWTH_SHARE;
         // Far beyond the limit, caches must free memory first.
         let evictable = if self.resident > max + max / GROWTH_SHARE { 0 } else { self.evictable };
-        let is_full = self.data - evictable >= known.data || has_grown;
+        // After the limit was lowered, the data alone can be above it.
+        let is_full = self.data - evictable >= known.data.min(max) || has_grown;
         if is_full {
             *known = self;
         }
@@ -269,6 +270,9 @@ mod tests {
         assert!(!is_full(1_200, 299));
         assert!(!is_full(900, 600));
         assert!(is_full(1_001, 500), "the limit is reached again");
+        assert!(is_full(3_000, 2_000));
+        assert!(is_full(3_000, 1_500), "the rest of the data is still above the limit");
+        assert!(!is_full(3_000, 900));
     }
 
     #[test]
