@@ -16,7 +16,7 @@ use quorate_control::monitor::MemberHealth;
 use quorate_kv::Quota;
 use quorate_membership::Member;
 use quorate_node::links::LinkStatus;
-use quorate_node::{AutoCompaction, EarlyMessages};
+use quorate_node::{AutoCompaction, EarlyMessages, Input};
 use quorate_storage::FreeSpace;
 use quorate_trace::Tracer;
 use quorate_types::{ClusterId, GroupId, Lock, NodeId};
@@ -92,12 +92,21 @@ impl HandleInner {
         self.generations.send_replace(self.generation.fetch_add(1, Ordering::SeqCst) + 1);
     }
 
-    /// Passes on the messages that have waited for the shards in `registry`.
-    pub fn deliver_early_messages(&self, registry: &Registry) {
-        // The lock keeps them in order.
+    /// Replaces the registry. New shards first get the messages that have waited, so that no later one overtakes them.
+    pub fn publish_registry(&self, registry: &Arc<Registry>) {
         let mut early_messages = self.early_messages.hold();
         for (group, input) in early_messages.take(|group| registry.shards.contains_key(&group)) {
             registry.shards[&group].inbox.complete_while_busy(Event::Input(input));
+        }
+        self.registry.store(registry.clone());
+    }
+
+    /// Keeps a message for a shard that the registry did not have a moment ago.
+    pub fn keep_early_message(&self, group: GroupId, input: Input) {
+        let mut early_messages = self.early_messages.hold();
+        match self.registry.load().shards.get(&group) {
+            Some(shard) => shard.inbox.complete_while_busy(Event::Input(input)),
+            None => early_messages.push(input),
         }
     }
 }

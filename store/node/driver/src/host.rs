@@ -100,11 +100,10 @@ impl Host {
         }
         let retired = rename(&mut registry);
         let registry = Arc::new(registry);
-        self.node.registry.store(registry.clone());
+        self.node.publish_registry(&registry);
         // A client that finds its keyspace retired finds the new one in the registry.
         retired.iter().chain(&purged).for_each(|hosted| hosted.retire());
         self.node.publish_generation();
-        self.node.deliver_early_messages(&registry);
         for shard in purged.iter().flat_map(|hosted| hosted.shards.iter()) {
             shard.apply.close();
             shard.group.release_data();

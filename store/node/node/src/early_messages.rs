@@ -10,8 +10,9 @@ use quorate_types::codec::Codec;
 use quorate_types::{GroupId, bug};
 use std::collections::VecDeque;
 
-/// Above either limit, the oldest messages are dropped. Those for a deleted shard end only in this way.
+/// With more messages, the oldest one is dropped. Those for a deleted shard stay until a limit is reached.
 const COUNT_MAX: usize = MAX_SHARDS;
+/// With more data, the largest message is dropped, so that a bulk load does not displace votes.
 const LEN_MAX_BYTES: usize = 8 << 20;
 
 struct Kept {
@@ -32,16 +33,25 @@ impl EarlyMessages {
     pub fn push(&mut self, input: Input) {
         bug!(EARLY_MESSAGE_DROPPED, return);
         let Input::Peer { group, ref message, .. } = input else { return };
-        let len_bytes = message.encoded().len();
-        if len_bytes > LEN_MAX_BYTES {
-            return;
-        }
+        // Encoding copies a message, so it measures only those whose data has no known size.
+        let len_bytes = match message.data_len_bytes() {
+            0 => message.encoded().len(),
+            known => known,
+        };
         self.len_bytes += len_bytes;
         self.waiting.push_back(Kept { group, input, len_bytes });
-        while self.waiting.len() > COUNT_MAX || self.len_bytes > LEN_MAX_BYTES {
-            self.len_bytes -=
-                self.waiting.pop_front().expect("an empty queue is within the limits").len_bytes;
+        if self.waiting.len() > COUNT_MAX {
+            self.remove(0);
         }
+        if self.len_bytes > LEN_MAX_BYTES {
+            let largest = (0..self.waiting.len()).rev().max_by_key(|index| self.waiting[*index].len_bytes);
+            self.remove(largest.expect("one was just added"));
+        }
+        assert!(self.len_bytes <= LEN_MAX_BYTES, "the largest message is at least as large as the new one");
+    }
+
+    fn remove(&mut self, index: usize) {
+        self.len_bytes -= self.waiting.remove(index).expect("it is in the queue").len_bytes;
     }
 
     /// Removes the messages for open shards, oldest first. The others wait for a later version of the catalog.
@@ -75,12 +85,13 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_messages_wait_for_their_shards() {
+    fn small_and_new_messages_wait_for_their_shards() {
         let mut early = EarlyMessages::default();
+        early.push(message(0, 1));
         (1..=4).for_each(|group| early.push(message(group, LEN_MAX_BYTES / 4)));
         early.push(message(5, LEN_MAX_BYTES));
         assert_eq!(take_from(&mut early, 3), [3, 4]);
-        assert_eq!(take_from(&mut early, 0), [2]);
+        assert_eq!(take_from(&mut early, 0), [0, 2]);
         assert_eq!(early.len_bytes, 0);
         (0..=COUNT_MAX).for_each(|_| early.push(message(1, 0)));
         assert_eq!(take_from(&mut early, 0).len(), COUNT_MAX);

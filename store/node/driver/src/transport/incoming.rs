@@ -445,14 +445,9 @@ impl Accepted {
             }
             message => {
                 let shard = node.registry.load().shards.get(&group).cloned();
-                if let Some(shard) = shard {
-                    return shard.inbox.message(Event::Input(input(message))).await;
-                }
-                node.early_messages.hold().push(input(message));
-                // Another thread may have opened the shard meanwhile, and found no message for it.
-                let registry = node.registry.load();
-                if registry.shards.contains_key(&group) {
-                    node.deliver_early_messages(&registry);
+                match shard {
+                    Some(shard) => shard.inbox.message(Event::Input(input(message))).await,
+                    None => node.keep_early_message(group, input(message)),
                 }
             }
         }
