@@ -2,7 +2,7 @@
 
 use crate::codec;
 use crate::delta::{Delta, Key, RegisterId};
-use crate::registers::Registers;
+use crate::registers::{CACHE_MAX_BYTES, Registers};
 use crate::rows::{self, STATE};
 use crate::scripts::Scripts;
 use crate::show;
@@ -30,6 +30,9 @@ use std::sync::Arc;
 const SHORT_LEN_BYTES: usize = 64 << 10;
 /// What a written element needs besides its data: mostly its merge state, until the update is stable.
 const ARGUMENT_BYTES: usize = 400;
+/// Cached merge state may use this part of a quota. A replica cannot refuse the updates of others, and learns later
+/// than their writer that they are stable.
+const QUOTA_PER_CACHED_BYTE: u64 = 8;
 /// How much deletes may add beyond a quota.
 const TOMBSTONES_MAX_BYTES: u64 = 16 << 20;
 /// The same in a cache, where most writes evict a key.
@@ -108,6 +111,8 @@ pub struct MergedData {
     expiring: VecDeque<(Stamp, Key)>,
     /// The size up to which clients of this replica can add data.
     quota_bytes: Option<u64>,
+    /// See [`MergedData::set_cache_limit`].
+    cache_max_bytes: usize,
     /// Tells the versions of this dataset from those of other replicas and runs. The first `WATCH` draws it.
     watch_epoch: Option<u64>,
 }
@@ -150,6 +155,7 @@ impl MergedData {
             expiring: VecDeque::new(),
             evicted: 0,
             quota_bytes: None,
+            cache_max_bytes: CACHE_MAX_BYTES,
             watch_epoch: None,
         }
     }
@@ -207,9 +213,12 @@ impl MergedData {
     }
 
     /// Sets how much memory the merge state of unstable elements may keep after their rows are committed. Beyond that,
-    /// concurrent updates must read rows.
+    /// concurrent updates must read rows. A small quota lowers this limit.
     pub fn set_cache_limit(&mut self, len_bytes: usize) {
-        self.registers.set_cache_limit(len_bytes);
+        self.cache_max_bytes = len_bytes;
+        let share_bytes =
+            self.quota_bytes.and_then(|quota| usize::try_from(quota / QUOTA_PER_CACHED_BYTE).ok());
+        self.registers.set_cache_limit(len_bytes.min(share_bytes.unwrap_or(usize::MAX)));
     }
 
     /// As [`Dataset::export`].
@@ -329,6 +338,7 @@ impl MergedData {
     /// Limits what commands may add. Updates of other replicas are always merged.
     pub fn set_limit(&mut self, limit: Option<Eviction>) {
         self.quota_bytes = limit.map(|limit| limit.max_memory_bytes);
+        self.set_cache_limit(self.cache_max_bytes);
         self.registers.dataset_mut().set_eviction(limit.filter(|limit| limit.policy.evicts()));
     }
 

@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 /// The default of [`Registers::set_cache_limit`].
-const CACHE_MAX_BYTES: usize = 16 << 20;
+pub const CACHE_MAX_BYTES: usize = 16 << 20;
 
 /// A cached register whose row was up to date at one time.
 #[derive(Clone, Debug)]

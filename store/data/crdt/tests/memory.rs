@@ -124,6 +124,27 @@ fn unstable_merge_state_is_counted_and_limited() {
 }
 
 #[test]
+fn a_replica_that_learns_late_what_is_stable_keeps_to_its_quota() {
+    const QUOTA_BYTES: u64 = 1 << 20;
+    for shape in SHAPES {
+        let mut writer = Replica::new();
+        let mut receiver = Replica::new();
+        let limit = Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: QUOTA_BYTES };
+        receiver.data.set_limit(Some(limit));
+        while writer.data.dataset().memory_bytes() < QUOTA_BYTES / 2 {
+            writer.sequence += 1;
+            let dot = Dot { replica: REPLICA, sequence: writer.sequence };
+            let evaluated = writer.data.evaluate(&writer.tables, dot, 0, 0, &[command(shape, dot.sequence)]);
+            let update = evaluated.unwrap().update.unwrap();
+            receiver.data.merge(&receiver.tables, dot, update.time, &update.body).unwrap();
+        }
+        let data = receiver.save().data;
+        assert_eq!(data.state_hash(), writer.data.state_hash(), "{shape}");
+        assert!(data.memory_bytes() <= QUOTA_BYTES, "{shape}: {}", data.memory_bytes());
+    }
+}
+
+#[test]
 fn deletes_of_missing_keys_cannot_exceed_a_quota_by_much() {
     let Replica { mut data, tables, .. } = Replica::new();
     data.set_limit(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 << 20 }));
