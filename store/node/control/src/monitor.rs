@@ -125,7 +125,7 @@ impl Monitor {
             members: Arc::from([]),
             detector,
             links: LinkMonitor::new(now, options.seed),
-            clocks: WallClocks::new(me, now),
+            clocks: WallClocks::new(me),
             disks: Disks::default(),
         }
     }

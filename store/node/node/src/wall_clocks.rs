@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// How often a node sends its time to the others.
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
-/// A node that starts waits this long for the clocks of the others. It is alone if it gets none.
+/// A node that starts waits this long for the members, and then for their clocks. After that, it uses what it has.
 const START_MAX: Duration = Duration::from_secs(1);
 /// A message that was in transit for longer does not count.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
@@ -49,7 +49,9 @@ impl Reading {
 /// The wall clocks of the members, as this node knows them.
 pub struct WallClocks {
     me: NodeId,
-    started_at: Time,
+    knows_members: bool,
+    /// When the time was first needed. Opening the data can take long, and must not use up [`START_MAX`].
+    waits_since: Option<Time>,
     sent_at: Option<Time>,
     /// The [`Reading::epoch_ms`] of this node's own wall clock.
     own_epoch_ms: i64,
@@ -66,14 +68,25 @@ fn ms(time: Time) -> i64 {
 impl WallClocks {
     /// Knows no other members yet.
     #[must_use]
-    pub fn new(me: NodeId, now: Time) -> Self {
+    pub fn new(me: NodeId) -> Self {
         let others = BTreeMap::new();
         let reported = BTreeMap::new();
-        WallClocks { me, started_at: now, sent_at: None, own_epoch_ms: 0, others, reported }
+        WallClocks {
+            me,
+            knows_members: false,
+            waits_since: None,
+            sent_at: None,
+            own_epoch_ms: 0,
+            others,
+            reported,
+        }
     }
 
     /// Sets the members of the cluster.
     pub fn set_members(&mut self, list: &ClusterMetadata) {
+        if !std::mem::replace(&mut self.knows_members, true) {
+            self.waits_since = None;
+        }
         let others = list.present.keys().copied().filter(|id| *id != self.me);
         self.others = others.map(|id| (id, self.others.get(&id).copied().flatten())).collect_map();
     }
@@ -116,15 +129,26 @@ impl WallClocks {
     pub fn common(&mut self, now: Time, unix: UnixMs) -> Option<UnixMs> {
         self.own_epoch_ms = unix.0.saturating_sub(ms(now));
         bug!(OWN_CLOCK_TRUSTED, return Some(unix));
-        let known = 1 + self.others.values().flatten().count();
-        let is_majority = 2 * known > 1 + self.others.len();
-        let is_starting = now.since(self.started_at) < START_MAX;
-        (is_majority || !is_starting).then(|| UnixMs(self.common_epoch_ms().saturating_add(ms(now))))
+        let common_ms = self.common_epoch_ms();
+        let is_starting = now.since(*self.waits_since.get_or_insert(now)) < START_MAX;
+        (!is_starting || self.is_confirmed(common_ms)).then(|| UnixMs(common_ms.saturating_add(ms(now))))
+    }
+
+    /// Whether the unknown clocks cannot move the median by more than [`WRONG_MS`].
+    fn is_confirmed(&self, common_ms: i64) -> bool {
+        let members = 1 + self.others.len();
+        let agrees = |epoch_ms: &i64| epoch_ms.abs_diff(common_ms) <= WRONG_MS.unsigned_abs();
+        let is_majority = 2 * self.epochs_ms().filter(agrees).count() > members;
+        self.knows_members && (is_majority || self.epochs_ms().count() == members)
+    }
+
+    /// The known clocks, with that of this node.
+    fn epochs_ms(&self) -> impl Iterator<Item = i64> {
+        self.others.values().flatten().map(|reading| reading.epoch_ms).chain([self.own_epoch_ms])
     }
 
     fn common_epoch_ms(&self) -> i64 {
-        let others = self.others.values().flatten().map(|reading| reading.epoch_ms);
-        let mut epochs: Vec<i64> = others.chain([self.own_epoch_ms]).collect();
+        let mut epochs: Vec<i64> = self.epochs_ms().collect();
         epochs.sort_unstable();
         epochs[(epochs.len() - 1) / 2]
     }
@@ -180,7 +204,7 @@ mod tests {
 
     /// A node that was started at 10 s and knows these clocks. The first one is its own.
     fn clocks(ahead_ms: &[i64]) -> WallClocks {
-        let mut clocks = WallClocks::new(NodeId(1), Time::from_millis(10_000));
+        let mut clocks = WallClocks::new(NodeId(1));
         clocks.set_members(&members(ahead_ms.len() as u64));
         receive(&mut clocks, 10_010, ahead_ms);
         clocks
@@ -225,14 +249,28 @@ mod tests {
 
     #[test]
     fn a_node_that_starts_waits_for_the_clocks_of_others() {
-        let mut clocks = WallClocks::new(NodeId(1), Time::from_millis(10_000));
+        let mut clocks = WallClocks::new(NodeId(1));
         clocks.set_members(&members(3));
+        assert_eq!(common_ms(&mut clocks, 10_000, 6_000), None);
         assert_eq!(common_ms(&mut clocks, 10_900, 6_000), None);
         assert_eq!(common_ms(&mut clocks, 11_000, 6_000), Some(6_000), "it is alone");
         assert_eq!(clocks.receivers(Time::from_millis(11_000)), [(NodeId(2), true), (NodeId(3), true)]);
         receive(&mut clocks, 11_000, &[6_000, 0]);
         assert_eq!(clocks.receivers(Time::from_millis(11_100)), [(NodeId(3), true)]);
         assert_eq!(clocks.receivers(Time::from_millis(12_000)), [(NodeId(2), false), (NodeId(3), true)]);
+    }
+
+    #[test]
+    fn a_node_that_starts_trusts_no_single_clock() {
+        let mut clocks = WallClocks::new(NodeId(1));
+        assert_eq!(common_ms(&mut clocks, 10_000, 0), None, "the members are unknown");
+        clocks.set_members(&members(3));
+        assert_eq!(common_ms(&mut clocks, 20_000, 0), None, "it could not ask them before");
+        receive(&mut clocks, 20_010, &[0, -5_000]);
+        assert_eq!(common_ms(&mut clocks, 20_010, 0), None, "either can be wrong");
+        assert_eq!(common_ms(&mut clocks, 20_010, -4_990), Some(-5_000), "most agree");
+        receive(&mut clocks, 20_020, &[0, -5_000, 7_000]);
+        assert_eq!(common_ms(&mut clocks, 20_020, 0), Some(0), "all are known");
     }
 
     #[test]

@@ -314,7 +314,7 @@ fn clocks_that_are_ahead_do_not_delete_keys() {
 fn count_with_wrong_clocks() -> Reply {
     let mut cluster = Cluster::new();
     let compare = |id| {
-        let mut clocks = WallClocks::new(id, Time(0));
+        let mut clocks = WallClocks::new(id);
         clocks.set_members(&cluster.list);
         (id, clocks)
     };

@@ -40,7 +40,7 @@ use quorate_leaderless::{
     self as leaderless, Config, Durability, Leaderless, Message, NewUpdate, Placement, Rows,
 };
 use quorate_membership::MemberCommand;
-use quorate_redis_data::{DatabaseSize, HashSeed};
+use quorate_redis_data::{DatabaseSize, HashSeed, UnixMs};
 use quorate_table::{Persist, TableError, Tables};
 use quorate_types::{
     Dot, GroupId, HybridClock, LogIndex, NodeId, RequestFailure, Rng, StateHash, Time, VersionVector,
@@ -305,7 +305,7 @@ impl Replica {
     /// When the replica next needs an [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        let own = [self.core.next_deadline(), self.rows.next_deadline()];
+        let own = [self.core.next_deadline(), self.rows.next_deadline(), self.wall_clock.next_deadline()];
         let clients = [self.responses.next_deadline(), self.requests.next_deadline()];
         own.into_iter().chain(clients).chain([self.forwarding.next_deadline()]).flatten().min()
     }
@@ -355,11 +355,7 @@ impl Replica {
             Input::LogGrown { .. } => self.rows.hurry(now),
             Input::DiskFailed | Input::MachineFailed { .. } => self.fail(now, out),
             Input::Tick { unix } => {
-                if let Some(before_ms) = unix.and_then(|unix| self.wall_clock.set(now, unix)) {
-                    // Keys expire by the corrected clock, but the times of updates must not go back.
-                    let mut clock = self.data.clock();
-                    self.data.observe(clock.next(before_ms));
-                }
+                self.set_wall_clock(now, unix);
                 let unix_ms = self.wall_clock.unix_ms(now);
                 self.feed(now, leaderless::Input::Tick { unix_ms }, out);
                 self.responses.sweep(now, out);
@@ -380,6 +376,15 @@ impl Replica {
             self.on_deferred(now, effect, out);
         }
         self.responses.release(now, || self.core.copied().collect(), out);
+    }
+
+    fn set_wall_clock(&mut self, now: Time, unix: Option<UnixMs>) {
+        let Some(unix) = unix else { return self.wall_clock.on_unknown(now) };
+        if let Some(before_ms) = self.wall_clock.set(now, unix) {
+            // Keys expire by the corrected clock, but the times of updates must not go back.
+            let mut clock = self.data.clock();
+            self.data.observe(clock.next(before_ms));
+        }
     }
 
     fn on_message(&mut self, now: Time, from: NodeId, mut message: Message, out: &mut Vec<Effect>) {

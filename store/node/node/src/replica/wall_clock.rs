@@ -2,7 +2,10 @@
 
 use quorate_redis_data::UnixMs;
 use quorate_types::Time;
+use std::time::Duration;
 
+/// How often a replica asks for the time until it has got one. Its clients wait meanwhile.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// If the given time is behind by more than this, a clock was corrected. Otherwise, this clock only runs slower until
 /// it is right, so that expired keys stay expired.
 const CORRECTED_MS: i64 = 1_000;
@@ -15,6 +18,7 @@ pub struct WallClock {
     at: Option<Time>,
     /// Whether it is ahead, and runs at half speed.
     is_slow: bool,
+    retry_at: Option<Time>,
 }
 
 impl WallClock {
@@ -22,12 +26,22 @@ impl WallClock {
         self.at.is_some()
     }
 
+    /// When it needs a tick, because it was never set.
+    pub fn next_deadline(&self) -> Option<Time> {
+        self.retry_at
+    }
+
+    /// A tick had no time.
+    pub fn on_unknown(&mut self, now: Time) {
+        self.retry_at = (!self.is_set()).then(|| now + RETRY_INTERVAL);
+    }
+
     /// Sets the clock. If this is a step back, returns the time before it.
     pub fn set(&mut self, now: Time, unix: UnixMs) -> Option<i64> {
         let before = self.unix_ms(now);
         let is_corrected = unix.0.saturating_add(CORRECTED_MS) < before;
         let unix_ms = if is_corrected { unix.0 } else { before.max(unix.0) };
-        *self = WallClock { unix_ms, at: Some(now), is_slow: unix.0 < unix_ms };
+        *self = WallClock { unix_ms, at: Some(now), is_slow: unix.0 < unix_ms, retry_at: None };
         is_corrected.then_some(before)
     }
 
