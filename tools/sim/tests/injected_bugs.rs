@@ -321,7 +321,7 @@ const HUNTS: &[Hunt] = &[
     on_replicas(bugs::CLEAR_ENDS_NEWER, 20),
     on_replicas(bugs::SHARE_ADDED_TWICE, 20),
     on_replicas(bugs::SHARE_OUTLIVES_SET, 100),
-    on_replicas(bugs::TIME_BEHIND_SEEN, 200),
+    Hunt { faults: &[F::Clock], ..on_replicas(bugs::TIME_BEHIND_SEEN, 200) },
     on_replicas(bugs::RESPONSE_BEFORE_DURABLE, 20),
     on_replicas(bugs::ROWS_SERVED_HALF, 50),
     on_replicas(bugs::TOKEN_IGNORED, 20),
