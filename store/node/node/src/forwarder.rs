@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// Maximum number of requests that wait for other nodes, in each shard.
 pub(crate) const REQUESTS_MAX: usize = 65_536;
+/// For how many terms a leader remembers its messages. A request can still be on its way after the next election.
+const TERMS_MAX: usize = 4;
 /// The size of a message with several requests.
 const BATCH_LEN_BYTES: usize = 1 << 20;
 
@@ -36,9 +38,8 @@ pub(crate) struct Forwarder<T> {
     forward: ForwardId,
     last_number: u64,
     sent: BTreeMap<u64, T>,
-    /// The messages of `seen_term` that have arrived from each node.
-    seen: BTreeMap<NodeId, SeenForwards>,
-    seen_term: Term,
+    /// The messages that have arrived from each node, for the last terms that this node has led.
+    seen: BTreeMap<Term, BTreeMap<NodeId, SeenForwards>>,
 }
 
 impl<T> Forwarder<T> {
@@ -46,13 +47,7 @@ impl<T> Forwarder<T> {
     pub fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let forward = ForwardId { incarnation: rng.next_u64(), number: 0 };
-        Forwarder {
-            forward,
-            last_number: rng.next_u64() >> 1,
-            sent: BTreeMap::new(),
-            seen: BTreeMap::new(),
-            seen_term: Term(0),
-        }
+        Forwarder { forward, last_number: rng.next_u64() >> 1, sent: BTreeMap::new(), seen: BTreeMap::new() }
     }
 
     /// The number of the last request.
@@ -134,15 +129,20 @@ impl<T> Forwarder<T> {
 
     /// Whether this node knows which messages of `term` it has received.
     pub fn remembers(&self, term: Term) -> bool {
-        self.seen_term == term
+        self.seen.contains_key(&term)
     }
 
-    /// The requests in a message, unless it has arrived before. Only the messages of the last term are remembered.
-    pub fn receive(&mut self, from: NodeId, sent_at: Time, batch: RequestBatch) -> Option<Vec<RedisRequest>> {
-        if std::mem::replace(&mut self.seen_term, batch.term) != batch.term {
-            self.seen.clear();
+    /// Keeps the messages of `term`, in place of those of the oldest one. It must not be a term that was forgotten.
+    pub fn remember(&mut self, term: Term) -> &mut BTreeMap<NodeId, SeenForwards> {
+        if self.seen.len() == TERMS_MAX && !self.remembers(term) {
+            self.seen.pop_first();
         }
-        let mut is_new = self.seen.entry(from).or_default().insert(batch.forward);
+        self.seen.entry(term).or_default()
+    }
+
+    /// The requests in a message, unless it has arrived before. Its term must be current or remembered.
+    pub fn receive(&mut self, from: NodeId, sent_at: Time, batch: RequestBatch) -> Option<Vec<RedisRequest>> {
+        let mut is_new = self.remember(batch.term).entry(from).or_default().insert(batch.forward);
         bug!(DUPLICATE_COMMAND_EXECUTED, is_new = true);
         if !is_new {
             coverage_points::REQUEST_REPEATED.reach();

@@ -275,6 +275,10 @@ impl Forwarding {
         out: &mut Vec<Effect>,
     ) {
         bug!(DUPLICATE_COMMAND_EXECUTED, outcomes = Outcomes::default());
+        // A leader that succeeds itself sends no outcomes. It returns late requests, even the first one of a term.
+        if context.leader == Some(context.me) {
+            self.forwarder.remember(context.term);
+        }
         let earlier =
             self.forwarder.sent().iter().filter(|(_, sent)| sent.term < term && !sent.is_untraceable);
         let unknown_upto = outcomes.unknown_upto.max(self.last_in_snapshot);
@@ -541,8 +545,10 @@ mod tests {
         let me = NodeId(1);
         let other = NodeId(2);
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
-        let mut is_returned = |now_term, term, number| {
-            let leader = Some(if now_term == 2 { me } else { other });
+        let elected = Context { now: Time(1), me, group: GroupId(1), term: Term(2), leader: Some(me) };
+        forwarding.on_outcomes(elected, Term(0), Term(2), LogIndex(1), Outcomes::default(), &mut Vec::new());
+        let mut is_returned = |now_term: u64, term, number| {
+            let leader = Some(if now_term.is_multiple_of(2) { me } else { other });
             let context = Context { now: Time(1), me, group: GroupId(1), term: Term(now_term), leader };
             let request = ForwardedRequest {
                 range_end: None,
@@ -558,10 +564,17 @@ mod tests {
             forwarding.on_requests(context, other, Time(0), batch, &mut out);
             matches!(out[..], [Effect::Send { .. }])
         };
-        assert!(!is_returned(2, 2, 1), "it is accepted");
-        assert!(!is_returned(3, 2, 1), "it may have been executed");
-        assert!(is_returned(3, 2, 2));
-        assert!(!is_returned(3, 1, 3), "it may have been accepted before a restart");
+        assert!(is_returned(3, 2, 1), "it is the first one of its term");
+        assert!(!is_returned(4, 4, 2), "it is accepted");
+        assert!(!is_returned(5, 4, 2), "it may have been executed");
+        assert!(is_returned(5, 4, 3));
+        assert!(!is_returned(5, 1, 4), "it may have been accepted before a restart");
+        assert!(!is_returned(6, 6, 5), "it is accepted");
+        assert!(is_returned(6, 4, 6), "a request of the next term has overtaken it");
+        for term in (6..20).step_by(2) {
+            assert!(!is_returned(term, term, 10 + term), "it is accepted");
+            assert!(!is_returned(term, 4, 2), "it may have been executed, even if its term is forgotten");
+        }
     }
 
     #[test]
