@@ -299,6 +299,19 @@ fn both_sides_of_a_partition_accept_writes_and_agree_afterwards() {
 }
 
 #[test]
+fn an_idle_replica_writes_the_rows_that_it_has_replayed() {
+    let mut cluster = Cluster::new();
+    cluster.run(100);
+    assert_eq!(cluster.get(1, "SET cart apple"), Reply::OK);
+    cluster.cut_off = vec![NodeId(1)];
+    cluster.restart(1, false);
+    cluster.run(2_000);
+    let tables = cluster.members[&NodeId(1)].engine.open("carts").expect("memory");
+    let stored = quorate_crdt::rows_since(&*tables, &VersionVector::new(), None).expect("readable");
+    assert_ne!(stored.rows, quorate_crdt::EMPTY_UPDATE);
+}
+
+#[test]
 fn clocks_that_are_ahead_do_not_delete_keys() {
     let mut cluster = Cluster::new();
     cluster.run(100);

@@ -137,11 +137,15 @@ impl Replica {
         let ReplicaOptions { id, level, databases, hash_seed, protocol } = options;
         let RecoveredReplica { tables, entries, is_damaged, may_lack_entries, min_incarnation, mut guard } =
             recovered;
-        let (rows, stored) = RowStore::open(tables, now)?;
+        let (mut rows, stored) = RowStore::open(tables, now)?;
         let mut data = MergedData::open(rows.tables(), databases, level, hash_seed)?;
         data.observe(stored.clock);
         data.set_cache_limit(protocol.max_recent_bytes / RECENT_PER_CACHED_BYTE);
         let records = log::replay(entries, &stored, &mut data, rows.tables(), &mut guard)?;
+        // Merge state counts against the quota until its rows are written. A refused write would not cause that.
+        if data.changed_rows() > 0 && !is_damaged {
+            rows.on_changed(now, data.changed_rows());
+        }
         // A replica logs its incarnation before its first write.
         let has_run_before = is_damaged || !records.is_empty() || stored.position.0 > 0;
         let recovered = leaderless::Recovered {
