@@ -37,6 +37,8 @@ const QUOTA_PER_CACHED_BYTE: u64 = 8;
 const TOMBSTONES_MAX_BYTES: u64 = 16 << 20;
 /// The same in a cache, where most writes evict a key.
 const CACHE_TOMBSTONES_MAX_BYTES: u64 = 256 << 20;
+/// How many of the keys or elements of a delete may be missing, if the quota has no room for its tombstones.
+const MISSING_MAX: usize = 100;
 /// The maximum number of keys that one update evicts, and the size at which it ends that.
 const EVICTED_MAX: usize = 4_096;
 const EVICTING_LEN_MAX_BYTES: usize = 4 << 20;
@@ -45,7 +47,7 @@ const REWRITTEN_MAX_BYTES: usize = 2 << 20;
 const TOO_MUCH: &str = "ERR nothing was done: a keyspace without a leader cannot rewrite so much at once (2 MiB): \
                         use smaller values (docs/reference/limits.md)";
 const TOO_MANY_TOMBSTONES: &str = "OOM nothing was done: the quota is used up by deletes that not all replicas have yet. \
-                                   Try again when all nodes respond, or raise quota_bytes";
+                                   Try again when all nodes respond, delete less at once, or raise quota_bytes";
 
 /// The result of [`MergedData::evaluate`].
 #[derive(Clone, PartialEq, Debug)]
@@ -60,8 +62,6 @@ pub struct Evaluated {
 struct Attempt {
     reply: Reply,
     writes: Vec<Write>,
-    /// Whether it changes what clients read here.
-    has_effects: bool,
 }
 
 /// An update of another replica that was read and is not merged yet.
@@ -433,14 +433,13 @@ impl MergedData {
             && commands.iter().any(|command| !command.spec().is_read() && command.first_key().is_some())
     }
 
-    /// A delete of missing data frees nothing, so its tombstones may exceed the quota only by a quarter.
-    fn lacks_room_for_tombstones(&self, command: &Command, count: usize) -> bool {
-        let Some(quota_bytes) = self.quota_bytes else { return false };
-        let more_bytes = (command.len_bytes() + ARGUMENT_BYTES * count) as u64;
-        !self.evicts()
-            && count > 0
-            && command.first_key().is_some()
-            && self.memory_bytes() + more_bytes > quota_bytes.saturating_add(quota_bytes / 4)
+    /// How many tombstones a delete of missing data may leave. It frees nothing, so they may exceed the quota only by a
+    /// quarter.
+    fn room_for_tombstones(&self, command: &Command) -> Option<u64> {
+        let quota_bytes = self.quota_bytes.filter(|_| !self.evicts() && command.first_key().is_some())?;
+        let used_bytes = self.memory_bytes() + command.len_bytes() as u64;
+        let room_bytes = quota_bytes.saturating_add(quota_bytes / 4).saturating_sub(used_bytes);
+        Some(room_bytes / ARGUMENT_BYTES as u64)
     }
 
     /// The error if these commands together exceed the quota, or the budget of one request. Changes nothing.
@@ -683,11 +682,9 @@ impl MergedData {
                  smaller range",
             ));
         }
-        let Attempt { reply, writes, has_effects } =
-            self.try_out(now, seed, by_name.as_ref().unwrap_or(command), update.len_bytes());
-        if !has_effects && !is_in_transaction && self.lacks_room_for_tombstones(command, writes.len()) {
-            return Ok(Reply::error(TOO_MANY_TOMBSTONES));
-        }
+        let tombstones_max = self.room_for_tombstones(command).filter(|_| !is_in_transaction);
+        let Attempt { reply, writes } =
+            self.try_out(now, seed, by_name.as_ref().unwrap_or(command), update.len_bytes(), tombstones_max);
         let has_increment = writes.iter().any(|write| matches!(write, Write::Add { .. }));
         writes.into_iter().try_for_each(|write| update.write(&mut self.registers, write))?;
         // The dataset has added the increment to the visible value, the register to this replica's share. With
@@ -704,7 +701,14 @@ impl MergedData {
 
     /// Evaluates a command in the dataset, and undoes it. Its writes are then merged like those of other replicas: that
     /// needs the values that they replace, which only the dataset has.
-    fn try_out(&mut self, now: UnixMs, seed: u64, command: &Command, update_len_bytes: usize) -> Attempt {
+    fn try_out(
+        &mut self,
+        now: UnixMs,
+        seed: u64,
+        command: &Command,
+        update_len_bytes: usize,
+        tombstones_max: Option<u64>,
+    ) -> Attempt {
         let is_decided = self.terms.has_local_conditions && conflict(command).is_some();
         // A cache evicts only at the end of an update.
         let room_bytes = self.quota_bytes.map(|quota| match self.evicts() {
@@ -740,14 +744,19 @@ impl MergedData {
                 refusal = Some(ResourceLimit::Memory.refusal());
             }
         }
+        if tombstones_max.is_some_and(|max| writes.len() as u64 > max)
+            && misses_data(command, &reply, &effects, &writes)
+        {
+            refusal.get_or_insert_with(|| Reply::error(TOO_MANY_TOMBSTONES));
+        }
         if refusal.is_none() {
             self.published.extend(dataset.take_published());
         }
         dataset.retract(before);
         dataset.stop_recording();
         match refusal {
-            Some(reply) => Attempt { reply, writes: Vec::new(), has_effects: false },
-            None => Attempt { reply, writes, has_effects: !effects.is_empty() },
+            Some(reply) => Attempt { reply, writes: Vec::new() },
+            None => Attempt { reply, writes },
         }
     }
 
@@ -793,6 +802,14 @@ impl MergedData {
     fn merge_deltas(&mut self, tables: &dyn Read, deltas: Vec<Delta>) -> Result<(), TableError> {
         deltas.into_iter().try_for_each(|delta| self.registers.merge(tables, delta).map(drop))
     }
+}
+
+/// Whether a command changes nothing here, or names much more than it finds.
+fn misses_data(command: &Command, reply: &Reply, effects: &[Effect], writes: &[Write]) -> bool {
+    let named = writes.len().min(command.arguments().len());
+    // One effect can remove many elements. The reply of a delete is their number.
+    let removed = if let Reply::Integer(count) = reply { usize::try_from(*count).unwrap_or(0) } else { 0 };
+    effects.is_empty() || named.saturating_sub(effects.len().max(removed)) > MISSING_MAX
 }
 
 /// The newest time in `deltas`; 0 if there is none.

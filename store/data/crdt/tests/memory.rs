@@ -177,3 +177,23 @@ fn only_deletes_that_free_nothing_are_refused_at_the_quota() {
     assert!((5..27).contains(&accepted), "{accepted}");
     assert!(passes(&format!("del {name}")));
 }
+
+#[test]
+fn one_existing_name_does_not_admit_the_tombstones_of_many_missing_ones() {
+    for (shape, removal) in [("set # 1", "del"), ("sadd key #", "srem key"), ("hset key # 1", "hdel key")] {
+        let Replica { mut data, tables, sequence } = Replica::new().write(shape).stabilize();
+        data.set_limit(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 << 10 }));
+        let mut remove_from = |first: u64| {
+            let names: Vec<String> = (first..first + KEYS).map(|name| name.to_string()).collect();
+            let commands = [command(&format!("{removal} {}", names.join(" ")), 0)];
+            let dot = Dot { replica: REPLICA, sequence: sequence + 1 };
+            data.evaluate_some(&tables, dot, 0, 0, &commands, 1 << 20).unwrap().replies.remove(0)
+        };
+        assert!(remove_from(KEYS).is_error(), "{removal}");
+        assert_eq!(
+            remove_from(1),
+            quorate_resp::Reply::Integer(KEYS as i64),
+            "{removal}: a full keyspace can be emptied"
+        );
+    }
+}
