@@ -342,6 +342,14 @@ impl MergedData {
         self.registers.dataset_mut().set_eviction(limit.filter(|limit| limit.policy.evicts()));
     }
 
+    /// Whether merge state takes much of the quota. Only [`MergedData::forget`] frees its tombstones.
+    #[must_use]
+    pub fn must_forget(&self) -> bool {
+        let is_much =
+            |quota_bytes| self.registers.merge_state_bytes() as u64 > quota_bytes / QUOTA_PER_CACHED_BYTE;
+        self.quota_bytes.is_some_and(is_much) && !self.evicts()
+    }
+
     fn evicts(&self) -> bool {
         self.dataset().eviction().is_some()
     }

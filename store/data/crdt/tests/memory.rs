@@ -124,9 +124,10 @@ fn unstable_merge_state_is_counted_and_limited() {
 }
 
 #[test]
-fn a_replica_that_learns_late_what_is_stable_keeps_to_its_quota() {
-    const QUOTA_BYTES: u64 = 1 << 20;
-    for shape in SHAPES {
+fn only_tombstones_can_take_a_receiver_beyond_its_quota() {
+    const QUOTA_BYTES: u64 = 1 << 19;
+    // A new counter has a tombstone for the other types of its key.
+    for (shape, has_tombstones) in [(SHAPES[0], false), (SHAPES[1], false), (SHAPES[2], true)] {
         let mut writer = Replica::new();
         let mut receiver = Replica::new();
         let limit = Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: QUOTA_BYTES };
@@ -138,7 +139,13 @@ fn a_replica_that_learns_late_what_is_stable_keeps_to_its_quota() {
             let update = evaluated.unwrap().update.unwrap();
             receiver.data.merge(&receiver.tables, dot, update.time, &update.body).unwrap();
         }
-        let data = receiver.save().data;
+        let mut data = receiver.save().data;
+        if has_tombstones {
+            assert!(data.must_forget());
+            data.forget(&VersionVector::from_iter([(REPLICA, writer.sequence)]));
+            data.stage(&mut Batch::new());
+            assert!(!data.must_forget());
+        }
         assert_eq!(data.state_hash(), writer.data.state_hash(), "{shape}");
         assert!(data.memory_bytes() <= QUOTA_BYTES, "{shape}: {}", data.memory_bytes());
     }

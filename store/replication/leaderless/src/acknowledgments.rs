@@ -156,6 +156,12 @@ impl Leaderless {
         self.send(to, Body::Acknowledge(Acknowledgment { request, version, durable, unix_ms }), out);
     }
 
+    pub(crate) fn acknowledge_to_all(&self, out: &mut Vec<Effect>) {
+        for node in self.others() {
+            self.acknowledge(node, None, out);
+        }
+    }
+
     /// Schedules the next announcement soon, because a client waits.
     pub(crate) fn announce_soon(&mut self) {
         self.announce_at = self.announce_at.min(self.now + self.config.retry_interval);
@@ -169,9 +175,7 @@ impl Leaderless {
         if !self.has_data() {
             return;
         }
-        for node in self.others() {
-            self.acknowledge(node, None, out);
-        }
+        self.acknowledge_to_all(out);
         self.repeat_queries(out);
         self.report_stable(out);
         self.check_arrival(out);
@@ -303,7 +307,7 @@ impl Leaderless {
     /// Reports which updates are stable: those that were on every disk at one moment, once everything is here that was
     /// on any disk at that moment. Later updates do not matter. Otherwise, nothing would ever be stable while others
     /// write and one link is slow.
-    fn report_stable(&mut self, out: &mut Vec<Effect>) {
+    pub(crate) fn report_stable(&mut self, out: &mut Vec<Effect>) {
         if self.stable_updates.next.is_none() {
             self.stable_updates.next = self.common_now();
         }

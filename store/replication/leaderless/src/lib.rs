@@ -75,6 +75,8 @@ pub struct Leaderless {
     reads: Reads,
     last_request: RequestId,
     announce_at: Time,
+    /// See [`Leaderless::set_hurried`].
+    is_hurried: bool,
     data: Data,
     /// The disk has failed, or this node is no longer a replica.
     is_stopped: bool,
@@ -124,6 +126,7 @@ impl Leaderless {
             fetcher: Fetcher::default(),
             reads: Reads::default(),
             announce_at: now,
+            is_hurried: false,
             is_stopped: false,
             arrival: Arrival::new(now, [].into()),
             data,
@@ -141,6 +144,13 @@ impl Leaderless {
         self.config = config;
     }
 
+    /// Sets whether stable updates are needed without delay, because tombstones take much memory. Then the replica
+    /// acknowledges each sync to all others, and checks each acknowledgment. So it learns of them as soon as their
+    /// writer, which goes on to accept more.
+    pub fn set_hurried(&mut self, is_hurried: bool) {
+        self.is_hurried = is_hurried;
+    }
+
     /// Processes one input and appends the effects to `out`.
     ///
     /// # Panics
@@ -148,6 +158,9 @@ impl Leaderless {
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         self.now = self.now.max(now);
         self.recent_writes.on_time(self.now, MAX_LAG_TIMEOUTS * self.config.response_timeout);
+        let is_sync = matches!(input, Input::Persisted { .. });
+        let is_acknowledgment =
+            matches!(input, Input::Message { message: Message { body: Body::Acknowledge(_), .. }, .. });
         match input {
             Input::Read { id, quorum } => self.reads.push(id, quorum),
             _ if self.is_stopped => return,
@@ -165,6 +178,12 @@ impl Leaderless {
             self.flush(out);
             self.fetch_missing(out);
             self.report_replicated(out);
+            if self.is_hurried && self.has_data() && (is_sync || is_acknowledgment) {
+                if is_sync {
+                    self.acknowledge_to_all(out);
+                }
+                self.report_stable(out);
+            }
         }
         self.finish_reads(out);
     }

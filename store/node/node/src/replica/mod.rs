@@ -409,6 +409,7 @@ impl Replica {
     fn feed(&mut self, now: Time, input: leaderless::Input, out: &mut Vec<Effect>) {
         let group = self.id;
         let mut effects = std::mem::take(&mut self.scratch);
+        self.core.set_hurried(self.data.must_forget());
         self.core.step(now, input, &mut effects);
         let mut merged = Ok(());
         for effect in effects.drain(..) {
