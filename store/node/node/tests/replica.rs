@@ -312,6 +312,22 @@ fn an_idle_replica_writes_the_rows_that_it_has_replayed() {
 }
 
 #[test]
+fn tombstones_that_fill_a_quota_are_freed_before_the_next_announcement() {
+    let declared = "[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'causal'\nquota_bytes = 1000000";
+    let declared = quorate_node::declaration::Declarations::parse(declared).expect("valid");
+    let mut cluster = Cluster::new();
+    for member in cluster.members.values_mut() {
+        member.replica.follow_gate(declared.get("carts").expect("declared"));
+    }
+    cluster.run(1_100);
+    let keys: Vec<String> = (0..1_000).map(|key| key.to_string()).collect();
+    assert_eq!(cluster.get(1, &format!("DEL {}", keys.join(" "))), Reply::Integer(0));
+    for member in cluster.members.values() {
+        assert!(member.replica.redis_status().memory_bytes < 10_000);
+    }
+}
+
+#[test]
 fn clocks_that_are_ahead_do_not_delete_keys() {
     let mut cluster = Cluster::new();
     cluster.run(100);

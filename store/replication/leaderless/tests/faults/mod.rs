@@ -48,6 +48,9 @@ fn run(seed: u64) -> Counts {
     let options = Options::draw(&mut rng);
     let actions = options.actions;
     let mut world = World::new(options, rng);
+    if seed % 4 == 3 {
+        world.hurried = world.options.nodes();
+    }
     for _ in 0..actions {
         let action = world.options.clone().draw_action(&mut world.rng);
         act(&mut world, action);

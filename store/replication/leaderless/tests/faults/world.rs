@@ -92,6 +92,8 @@ pub struct World {
     pub counts: Counts,
     /// Whether every input and effect is printed.
     is_traced: bool,
+    /// The replicas that are [hurried](Leaderless::set_hurried).
+    pub hurried: Vec<NodeId>,
 }
 
 impl World {
@@ -124,6 +126,7 @@ impl World {
             starts: 1,
             has_reverted: false,
             counts: Counts::default(),
+            hurried: Vec::new(),
             is_traced: std::env::var_os("LEADERLESS_TRACE").is_some(),
         };
         for node in world.nodes() {
@@ -148,7 +151,9 @@ impl World {
         }
         let mut effects = Vec::new();
         let now = self.now;
+        let is_hurried = self.hurried.contains(&node);
         let core = &mut self.member(node).core;
+        core.set_hurried(is_hurried);
         core.step(now, input, &mut effects);
         core.check_invariants();
         self.counts.steps += 1;
