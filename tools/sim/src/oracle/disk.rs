@@ -89,8 +89,7 @@ impl Disks {
         let harmed = self.harmed.contains(&node);
         let earlier = self.disks.remove(&node).filter(|_| self.from_memory || harmed);
         // What damage has destroyed still counts after a second start, until the node has it again.
-        let is_unrepaired =
-            |before: &Terms| raft.loss().is_some() && raft.last_index() < before.last();
+        let is_unrepaired = |before: &Terms| raft.loss().is_some() && raft.last_index() < before.last();
         let before = earlier.map(|disk| disk.before.filter(is_unrepaired).unwrap_or(disk.terms));
         let synced = terms.clone();
         let disk = Disk {
