@@ -125,7 +125,7 @@ impl Server {
         let default = Arc::new(Served::new(handle.default_keyspace(), handle.timing()));
         let keyspaces = BTreeMap::from([(DEFAULT_KEYSPACE.to_owned(), default.clone())]);
         let reads = Budget::new(options.read_budget_len_bytes);
-        let responses = Budget::new(options.response_budget_len_bytes);
+        let responses = Budget::with_minimum(options.response_budget_len_bytes);
         let messages = Budget::new(options.response_budget_len_bytes);
         let writes = Budget::new(options.write_budget_len_bytes);
         let requests = Requests::new(options.request_budget_len_bytes);

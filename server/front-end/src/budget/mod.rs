@@ -12,7 +12,8 @@
 //! some time are closed. **Invariant.** The requests in progress use no more than the budget, or there is only one. A
 //! client uses no more than its share, or it has only one request, and so does an address. A waiting address gets its
 //! turn before any other one gets two, and so do the clients of an address. If a response is larger than expected, the
-//! budget becomes negative, and no request is admitted until it is positive again.
+//! budget becomes negative, and no request is admitted until it is positive again. The exception is
+//! [`Budget::with_minimum`].
 
 mod inbox;
 mod state;
@@ -82,6 +83,13 @@ struct Waiting {
 impl Budget {
     pub fn new(len_bytes: usize) -> Self {
         Budget { state: Arc::new(Mutex::new(BudgetState::new(len_bytes))) }
+    }
+
+    /// A budget that each user can exceed by one small request. So unread responses of others cannot stop a user.
+    pub fn with_minimum(len_bytes: usize) -> Self {
+        let budget = Budget::new(len_bytes);
+        budget.state.hold().minimum_len_bytes = UNKNOWN_LEN_BYTES as u32;
+        budget
     }
 
     /// Takes a part of the budget if it need not wait.

@@ -18,6 +18,8 @@ pub(super) struct BudgetState {
     pub(super) all_len_bytes: u64,
     /// Negative if responses were larger than expected.
     pub(super) free_len_bytes: i64,
+    /// What a user who holds nothing can take, even if nothing is free.
+    pub(super) minimum_len_bytes: u32,
     /// The origins of the clients that use the budget or wait for it.
     pub(super) origins: BTreeMap<Origin, Clients>,
     /// Origins with waiting clients, each once, in the order of their turns.
@@ -152,6 +154,7 @@ impl BudgetState {
         BudgetState {
             all_len_bytes,
             free_len_bytes: all_len_bytes.cast_signed(),
+            minimum_len_bytes: 0,
             origins: BTreeMap::new(),
             turns: VecDeque::new(),
             unread: BTreeMap::new(),
@@ -205,9 +208,20 @@ impl BudgetState {
     pub(super) fn grants(&mut self) -> Vec<(ClientId, Waiting)> {
         let mut granted = Vec::new();
         let mut passed_over = Vec::new();
+        // What is free is kept for an earlier request, which needs more.
+        let mut is_kept = false;
         while let Some(origin) = self.turns.pop_front() {
-            let limits = self.limits();
+            let mut limits = self.limits();
             let Some(clients) = self.origins.get_mut(&origin) else { continue };
+            // Strangers can have many addresses, but only an administrator creates users.
+            let has_minimum = matches!(origin, Origin::User(_)) && clients.held_len_bytes == 0;
+            if has_minimum {
+                let free_len_bytes = if is_kept { 0 } else { limits.free_len_bytes };
+                limits.free_len_bytes = free_len_bytes.max(self.minimum_len_bytes.into());
+            } else if is_kept {
+                passed_over.push(origin);
+                continue;
+            }
             match clients.next(limits) {
                 Turn::Granted(number, waiting) => {
                     self.free_len_bytes -= waiting.len_bytes.cast_signed();
@@ -218,8 +232,8 @@ impl BudgetState {
                 }
                 Turn::ShareUsed => passed_over.push(origin),
                 Turn::TooLittleFree => {
-                    self.turns.push_front(origin);
-                    break;
+                    passed_over.push(origin);
+                    is_kept = true;
                 }
                 Turn::NobodyWaits => self.forget_idle(origin),
             }

@@ -1,6 +1,6 @@
 use super::state::SHARES;
 use super::{Budget, Permit, READ_TIMEOUT};
-use crate::client::ClientId;
+use crate::client::{ClientId, Origin};
 use crate::connections::Connection;
 use quorate_types::{Bytes, Lock};
 use std::pin::{Pin, pin};
@@ -142,4 +142,18 @@ async fn connections_of_one_address_leave_memory_to_others() {
     assert!(granted(&mut next).is_some(), "but it is not their turn again");
     drop((small, held, greedy, next));
     assert!(budget.state.hold().origins.is_empty(), "who is done is forgotten");
+}
+
+#[tokio::test]
+async fn each_user_gets_one_small_response_while_others_hold_everything() {
+    let budget = Budget::with_minimum(16 << 20);
+    let user = |id| ClientId { origin: Origin::User(id), number: 1 };
+    let _unread = budget.charge(user(1), 40 << 20);
+    let mut refused = [take(&budget, SMALL, 1), take(&budget, user(1), 1), take(&budget, user(2), 2 << 20)];
+    let first = granted(&mut take(&budget, user(3), 1 << 20)).expect("it does not wait behind them");
+    let mut second = take(&budget, user(3), 1 << 20);
+    assert!(granted(&mut second).is_none(), "one at a time");
+    drop(first);
+    assert!(granted(&mut second).is_some());
+    assert!(refused.iter_mut().all(|taking| granted(taking).is_none()));
 }
