@@ -215,24 +215,33 @@ impl BudgetState {
             let Some(clients) = self.origins.get_mut(&origin) else { continue };
             // Strangers can have many addresses, but only an administrator creates users.
             let has_minimum = matches!(origin, Origin::User(_)) && clients.held_len_bytes == 0;
+            let free_len_bytes = if is_kept { 0 } else { limits.free_len_bytes };
             if has_minimum {
-                let free_len_bytes = if is_kept { 0 } else { limits.free_len_bytes };
                 limits.free_len_bytes = free_len_bytes.max(self.minimum_len_bytes.into());
             } else if is_kept {
                 passed_over.push(origin);
                 continue;
             }
             match clients.next(limits) {
-                Turn::Granted(number, waiting) => {
+                Turn::Granted(number, mut waiting) => {
+                    let client = ClientId { origin, number };
                     self.free_len_bytes -= waiting.len_bytes.cast_signed();
-                    granted.push((ClientId { origin, number }, waiting));
                     if !clients.turns.is_empty() {
                         self.turns.push_back(origin);
                     }
+                    // Only its response counts. Its reservation would use up what earlier requests wait for.
+                    if waiting.len_bytes.cast_signed() > free_len_bytes {
+                        self.give_back(client, waiting.len_bytes - 1);
+                        waiting.len_bytes = 1;
+                    }
+                    granted.push((client, waiting));
                 }
                 Turn::ShareUsed => passed_over.push(origin),
                 Turn::TooLittleFree => {
                     passed_over.push(origin);
+                    if self.minimum_len_bytes == 0 {
+                        break;
+                    }
                     is_kept = true;
                 }
                 Turn::NobodyWaits => self.forget_idle(origin),

@@ -151,6 +151,7 @@ async fn each_user_gets_one_small_response_while_others_hold_everything() {
     let _unread = budget.charge(user(1), 40 << 20);
     let mut refused = [take(&budget, SMALL, 1), take(&budget, user(1), 1), take(&budget, user(2), 2 << 20)];
     let first = granted(&mut take(&budget, user(3), 1 << 20)).expect("it does not wait behind them");
+    assert_eq!(budget.held_len_bytes(), (40 << 20) + 1, "it does not take what they wait for");
     let mut second = take(&budget, user(3), 1 << 20);
     assert!(granted(&mut second).is_none(), "one at a time");
     drop(first);
