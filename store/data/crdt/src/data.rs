@@ -815,8 +815,12 @@ impl MergedData {
 /// Whether a command changes nothing here, or names much more than it finds.
 fn misses_data(command: &Command, reply: &Reply, effects: &[Effect], writes: &[Write]) -> bool {
     let named = writes.len().min(command.arguments().len());
-    // One effect can remove many elements. The reply of a delete is their number.
-    let removed = if let Reply::Integer(count) = reply { usize::try_from(*count).unwrap_or(0) } else { 0 };
+    // One effect can remove many elements. The reply of a delete is their number, or their values.
+    let removed = match reply {
+        Reply::Integer(count) => usize::try_from(*count).unwrap_or(0),
+        Reply::Array(values) => values.iter().filter(|value| matches!(value, Reply::Bulk(_))).count(),
+        _ => 0,
+    };
     effects.is_empty() || named.saturating_sub(effects.len().max(removed)) > MISSING_MAX
 }
 
