@@ -100,6 +100,8 @@ pub struct Replica {
     rows: RowStore,
     responses: Responses,
     wall_clock: WallClock,
+    /// When it has last looked for expired keys.
+    expired_at: Time,
     seeds: Rng,
     protocol: Config,
     requests: Requests,
@@ -175,6 +177,7 @@ impl Replica {
             rows,
             responses,
             wall_clock: WallClock::default(),
+            expired_at: now,
             seeds,
             protocol,
             requests: Requests::new(id),
@@ -470,8 +473,14 @@ impl Replica {
                 if self.data.tombstones() > 0 {
                     self.rows.on_changed(now, self.data.changed_rows());
                 }
+                // A hurried core reports after each sync. Clients need pauses between the deletions nevertheless.
+                let is_early =
+                    self.data.must_forget() && now.since(self.expired_at) < self.protocol.announce_interval;
                 self.data.forget(&version);
-                self.delete_expired(now, unix_ms, out);
+                if !is_early {
+                    self.expired_at = now;
+                    self.delete_expired(now, unix_ms, out);
+                }
             }
             leaderless::Effect::ReadRows { to, fetch } => {
                 let state = self.seeds.next_u64();
