@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
-use quorate_crdt::{EMPTY_UPDATE, MergedData, rows_since};
+use quorate_crdt::{EMPTY_UPDATE, MergedData, Terms, rows_since};
 use quorate_redis_data::{Command, Dataset, Eviction, EvictionPolicy, UnixMs};
 use quorate_table::{Batch, MemoryTables, Tables};
 use quorate_types::{Bytes, Dot, NodeId, ReplicaId, VersionVector};
@@ -203,4 +203,17 @@ fn one_existing_name_does_not_admit_the_tombstones_of_many_missing_ones() {
             "{removal}: a full keyspace can be emptied"
         );
     }
+}
+
+#[test]
+fn a_delete_that_returns_values_can_empty_a_full_keyspace() {
+    let Replica { mut data, tables, sequence } = Replica::new().write("hset key # 1").stabilize();
+    data.set_terms(Terms { has_local_conditions: true, ..data.terms() });
+    data.set_limit(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 << 10 }));
+    let fields: Vec<String> = (1..=KEYS).map(|field| field.to_string()).collect();
+    let commands = [command(&format!("hgetdel key fields {KEYS} {}", fields.join(" ")), 0)];
+    let dot = Dot { replica: REPLICA, sequence: sequence + 1 };
+    let values = data.evaluate_some(&tables, dot, 0, 0, &commands, 1 << 20).unwrap().replies.remove(0);
+    assert!(!values.is_error(), "{values:?}");
+    assert_eq!(data.state_hash(), Replica::new().data.state_hash());
 }

@@ -246,6 +246,15 @@ impl Cluster {
         self.outcomes[&request].clone().expect("answered").remove(0)
     }
 
+    fn set_quota(&mut self, bytes: u64) {
+        let text =
+            format!("[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'causal'\nquota_bytes = {bytes}");
+        let declared = quorate_node::declaration::Declarations::parse(&text).expect("valid");
+        for member in self.members.values_mut() {
+            member.replica.follow_gate(declared.get("carts").expect("declared"));
+        }
+    }
+
     fn change(&mut self, command: &MemberCommand) {
         self.list = Arc::new(self.list.apply(command).expect("allowed"));
     }
@@ -313,18 +322,33 @@ fn an_idle_replica_writes_the_rows_that_it_has_replayed() {
 
 #[test]
 fn tombstones_that_fill_a_quota_are_freed_before_the_next_announcement() {
-    let declared = "[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'causal'\nquota_bytes = 1000000";
-    let declared = quorate_node::declaration::Declarations::parse(declared).expect("valid");
     let mut cluster = Cluster::new();
-    for member in cluster.members.values_mut() {
-        member.replica.follow_gate(declared.get("carts").expect("declared"));
-    }
+    cluster.set_quota(1_000_000);
     cluster.run(1_100);
     let keys: Vec<String> = (0..1_000).map(|key| key.to_string()).collect();
     assert_eq!(cluster.get(1, &format!("DEL {}", keys.join(" "))), Reply::Integer(0));
     for member in cluster.members.values() {
         assert!(member.replica.redis_status().memory_bytes < 10_000);
     }
+}
+
+#[test]
+fn expiry_pauses_between_its_rounds_while_tombstones_fill_a_quota() {
+    let mut cluster = Cluster::new();
+    cluster.run(100);
+    for key in 0..100 {
+        assert_eq!(cluster.get(2, &format!("SET expiring:{key} 1 PX 1000")), Reply::OK);
+    }
+    cluster.set_quota(100_000);
+    let missing: Vec<String> = (0..100).map(|key| key.to_string()).collect();
+    // Only node 1 deletes expired keys, and it writes nothing else.
+    let next_update = |cluster: &Cluster| cluster.members[&NodeId(1)].replica.core().next_dot().sequence;
+    let first_update = next_update(&cluster);
+    for _ in 0..150 {
+        assert_eq!(cluster.get(2, &format!("DEL {}", missing.join(" "))), Reply::Integer(0));
+    }
+    let rounds = next_update(&cluster) - first_update;
+    assert!((1..=6).contains(&rounds), "{rounds} rounds in three announcement intervals");
 }
 
 #[test]
