@@ -1,5 +1,6 @@
 """Damages several nodes at once. If no good copy is left, runs the commands that health gives."""
 
+import itertools
 import shlex
 import signal
 import sys
@@ -11,9 +12,22 @@ from nodes import Client, until
 quorate, only = sys.argv[1:]
 
 
-def flip_value(cluster, node, pattern, value):
+def find_value(cluster, node, pattern, value):
     places = [(path, path.read_bytes().find(value[100:132])) for path in cluster.files(node, pattern)]
-    places = [place for place in places if place[1] >= 0]
+    return [place for place in places if place[1] >= 0]
+
+
+def write_until_in_tables(cluster, values):
+    """Redis data reaches the tables later than the log. A node that stops before that has no table to damage."""
+    for node, value in itertools.product(cluster.nodes, values):
+        # A compaction can delete a file that was just listed.
+        while not until(lambda: find_value(cluster, node, "tables/{data}/*/*.sst", value), 10):
+            assert len(cluster.values) < 10_000, f"the tables of {node.name} lack a value"
+            cluster.write(10)
+
+
+def flip_value(cluster, node, pattern, value):
+    places = find_value(cluster, node, pattern, value)
     assert places, f"no {pattern} has the value"
     for place in places:
         flip(*place)
@@ -54,6 +68,7 @@ def each_log_lacks_another_entry(cluster):
 
 def two_nodes_lose_their_tables(cluster):
     cluster.begin()
+    write_until_in_tables(cluster, cluster.values.values())
     restart(cluster, lambda node: [cut(path) for path in cluster.files(node, "tables/*/*/*.sst") if node != cluster.nodes[0]])
     for node in cluster.nodes:
         until(lambda: cluster.check(node), 60)
@@ -67,6 +82,7 @@ def each_node_loses_another_shard(cluster):
     for number, key in enumerate(keys):
         Client(cluster.nodes[0]).send(["SET", key, value(number) * 8])
     cluster.write(40)
+    write_until_in_tables(cluster, map(value, range(3)))
     restart(cluster, lambda node: flip_value(cluster, node, "tables/{data}/*/*.sst", value(cluster.nodes.index(node))))
     for node in cluster.nodes:
         until(lambda: cluster.check(node), 60)
@@ -99,10 +115,7 @@ def all_lose_their_tables(cluster):
 
 def a_single_node_has_the_data_in_memory(cluster):
     cluster.begin(nodes=1)
-    # Redis data reaches the tables a moment after the log.
-    while not cluster.files(cluster.nodes[0], "tables/{data}/*/*.sst"):
-        assert len(cluster.values) < 10_000
-        cluster.write(10)
+    write_until_in_tables(cluster, cluster.values.values())
     restart(cluster)
     node = cluster.nodes[0]
     until(lambda: cluster.check(node))
