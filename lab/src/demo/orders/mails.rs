@@ -14,10 +14,11 @@ pub(super) const REQUESTS: &str = "mails";
 pub(super) const REPLIES: &str = "sent-mails";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
+const IN_FLIGHT_MAX: usize = 64;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Never ends. After an error, it reads the same requests again: the mailer and the sagas recognize repetitions.
+/// Never ends. After an error, it sends a mail again: the mailer and the sagas recognize repetitions.
 pub(super) async fn work(redis: String, mailer: String) {
     let tls = TlsOptions::default();
     let source = Source::new(&redis, Some(REQUESTS), &tls).expect("the demo has made the URL");
@@ -26,19 +27,38 @@ pub(super) async fn work(redis: String, mailer: String) {
         source.partitions(0).await.ok().and_then(|mut all| all.pop()).expect("a stream is one partition");
     let mut position = stream.start(false).await.expect("the start needs no request");
     let client = HttpClient::default();
+    let send = move |fields| answer(fields, client.clone(), mailer.clone(), replies.clone());
     loop {
         let requests = stream.read(&position).await.unwrap_or_default();
-        let mut mails = JoinSet::new();
-        for request in &requests {
-            let fields = serde_json::from_slice(&request.value).unwrap_or_default();
-            mails.spawn(answer(fields, client.clone(), mailer.clone(), replies.clone()));
-        }
-        let is_done = mails.join_all().await.iter().all(Result::is_ok);
-        match requests.last() {
-            Some(last) if is_done => position.clone_from(&last.position),
-            _ => tokio::time::sleep(PAUSE).await,
-        }
+        let Some(last) = requests.last() else {
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        };
+        let mails = requests.iter().map(|request| serde_json::from_slice(&request.value).unwrap_or_default());
+        complete_all(mails.collect(), send.clone()).await;
+        position.clone_from(&last.position);
     }
+}
+
+/// Sends each mail until it succeeds, with at most [`IN_FLIGHT_MAX`] at once. Only a failed mail is repeated: a
+/// repetition of all would keep a slow mailer overloaded, and the last mails would never be sent.
+async fn complete_all<Sent>(mails: Vec<Value>, send: impl Fn(Value) -> Sent + Clone + Send + 'static)
+where
+    Sent: Future<Output = Result<(), Failure>> + Send,
+{
+    let mut in_flight = JoinSet::new();
+    for mail in mails {
+        if in_flight.len() == IN_FLIGHT_MAX {
+            in_flight.join_next().await.transpose().expect("sending does not panic");
+        }
+        let send = send.clone();
+        in_flight.spawn(async move {
+            while send(mail.clone()).await.is_err() {
+                tokio::time::sleep(PAUSE).await;
+            }
+        });
+    }
+    in_flight.join_all().await;
 }
 
 async fn answer(
@@ -69,5 +89,42 @@ async fn answer(
     match replies.publish(&[Arc::new(event)]).await {
         Outcome::Published => Ok(()),
         other => Err(format!("{other:?}").into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Mutex;
+    use tokio::sync::Semaphore;
+
+    const FAILS_ONCE: u64 = 7;
+
+    struct Mailer {
+        capacity: Semaphore,
+        attempts: Mutex<Vec<u64>>,
+    }
+
+    impl Mailer {
+        async fn send(self: Arc<Self>, mail: Value) -> Result<(), Failure> {
+            let _permit = self.capacity.try_acquire().expect("the mailer is overloaded");
+            tokio::time::sleep(PAUSE).await;
+            let number = mail.as_u64().unwrap();
+            let mut attempts = self.attempts.lock().unwrap();
+            let has_failed = number == FAILS_ONCE && !attempts.contains(&number);
+            attempts.push(number);
+            if has_failed { Err("busy".into()) } else { Ok(()) }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_backlog_does_not_overload_the_mailer_and_only_failed_mails_are_repeated() {
+        let mailer = Arc::new(Mailer { capacity: Semaphore::new(IN_FLIGHT_MAX), attempts: Mutex::default() });
+        let shared = mailer.clone();
+        complete_all((0..200).map(Value::from).collect(), move |mail| shared.clone().send(mail)).await;
+
+        let mut attempts = mailer.attempts.lock().unwrap().clone();
+        attempts.sort_unstable();
+        assert_eq!(attempts, (0..=FAILS_ONCE).chain(FAILS_ONCE..200).collect::<Vec<_>>());
     }
 }
