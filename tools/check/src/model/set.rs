@@ -34,13 +34,21 @@ enum Function {
     Read(Content),
 }
 
-/// The result of a read.
+/// The result of a read. It must be cheap to build: reducing a violation parses a history hundreds of times.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Content {
     /// In ascending order.
     elements: Box<[u32]>,
-    /// The state, for quick comparisons. `None` if the read returned an element twice, which is never correct.
-    set: Option<Ordered<u32>>,
+    /// `false` if the read returned an element twice, which is never correct.
+    is_set: bool,
+}
+
+impl Content {
+    fn equals(&self, state: &Ordered<u32>) -> bool {
+        // States of the same size mostly differ in their newest elements, which have the highest numbers.
+        let stored = state.iter_back().map(|(element, ())| element);
+        state.len() == self.elements.len() && stored.eq(self.elements.iter().rev())
+    }
 }
 
 const FUNCTIONS: &str = "add, remove, contains and read";
@@ -57,8 +65,7 @@ impl Set {
         let mut elements: Vec<u32> = given.iter().map(|element| self.elements.id(element)).collect();
         elements.sort_unstable();
         let is_set = elements.windows(2).all(|pair| pair[0] != pair[1]);
-        let set = is_set.then(|| elements.iter().map(|element| (*element, ())).collect());
-        Ok(Content { elements: elements.into(), set })
+        Ok(Content { elements: elements.into(), is_set })
     }
 }
 
@@ -127,7 +134,7 @@ impl Model for Set {
             Function::Contains { element, is_there } => {
                 fits(Some(*is_there), state.get(element).is_some()).then(|| state.clone())
             }
-            Function::Read(content) => (!seen || content.set.as_ref() == Some(state)).then(|| state.clone()),
+            Function::Read(content) => (!seen || content.equals(state)).then(|| state.clone()),
         }
     }
 
@@ -151,7 +158,7 @@ impl Model for Set {
                 true
             }
             Function::Contains { .. } | Function::Read(_) if !seen => true,
-            Function::Read(Content { elements, set: Some(_) }) => {
+            Function::Read(Content { elements, is_set: true }) => {
                 out.push(Access::Saw { object, values: elements.clone(), ordered: false });
                 true
             }
