@@ -170,8 +170,32 @@ pub(crate) async fn read(
     if let Some(call) = call {
         match &shown {
             Some(shown) => call.ok(shown.value()),
+            // A session ends with its connection, so the next one may read older data.
+            None if connection.link.is_none() => call.info(),
             None => call.fail(Value::Nil),
         }
     }
     shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Connection, KEYSPACES, read};
+    use quorate_check::history::Recorder;
+    use std::net::TcpListener;
+    use std::time::Duration;
+
+    #[tokio::test]
+    async fn a_new_connection_is_a_new_session() {
+        let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = silent.local_addr().expect("it is bound");
+        let mut connection = Connection::new(address, 0, Duration::from_millis(1));
+        let recorder = Recorder::new(2);
+        let mut client = recorder.client("eu");
+        for _ in 0..2 {
+            assert_eq!(read(&KEYSPACES[0], Some(&mut client), &mut connection).await, None);
+        }
+        let history = recorder.finish();
+        assert_ne!(history.ops[0].session, history.ops[1].session);
+    }
 }
