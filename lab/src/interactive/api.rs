@@ -155,7 +155,7 @@ async fn grow(lab: &Lab, step: &str) -> Result<Value, Failure> {
 ///
 /// # Errors
 /// If the action is invalid. Then nothing was done.
-async fn act(lab: &Lab, action: &[u8]) -> Result<(), String> {
+async fn act(lab: &Arc<Lab>, action: &[u8]) -> Result<(), String> {
     let action: Action = serde_json::from_slice(action).map_err(|error| error.to_string())?;
     lab.state.hold().actions.add(action.clone());
     match action {
@@ -171,7 +171,11 @@ async fn act(lab: &Lab, action: &[u8]) -> Result<(), String> {
             );
         }
         Action::Heal => lab.heal(),
-        Action::Check => lab.check().await,
+        Action::Check => {
+            // A page that is closed cancels its request. The check must still end, and start the clients again.
+            let lab = lab.clone();
+            tokio::spawn(async move { lab.check().await }).await.map_err(|error| error.to_string())?;
+        }
     }
     Ok(())
 }

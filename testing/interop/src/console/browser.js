@@ -16,8 +16,15 @@ async function open(browser, url, scheme = "light") {
   return page;
 }
 
-const shows = (page, id, text) =>
-  page.waitForFunction((id, text) => document.getElementById(id)?.textContent.includes(text), WAIT, id, text);
+/** Waits until an element contains a text. The error says what the page shows instead. */
+async function shows(page, id, text) {
+  try {
+    await page.waitForFunction((id, text) => document.getElementById(id)?.textContent.includes(text), WAIT, id, text);
+  } catch (cause) {
+    const shown = await page.evaluate(() => document.body.innerText);
+    throw new Error(`#${id} lacks "${text}". The page shows:\n${shown}`, { cause });
+  }
+}
 
 /** Waits until the strips of a node show these texts. */
 const gives = (page, node, texts) => page.waitForFunction((node, texts) => {
@@ -36,6 +43,7 @@ async function isAccessible(page) {
 /** Takes the tour, and checks that the cluster does what each lesson says. */
 async function tour(page) {
   const lessons = await page.evaluate(async () => (await fetch("lessons.json")).json());
+  await page.waitForSelector("#lessons option", WAIT);
   await page.click("#start-tour button");
   for (const [position, { title, answer }] of lessons.entries()) {
     await shows(page, "lesson", `${position + 1} of ${lessons.length}: ${title}`);
@@ -454,7 +462,8 @@ async function main(browser) {
   if (await page.$(".link.cut")) throw new Error("another page has cut a link");
 
   // A node that leads nothing, so that its keyspaces do what their levels promise.
-  const alone = await page.$$eval(".node", (nodes) => nodes.findIndex((node) => node.classList.contains("follower")));
+  const follower = await page.waitForSelector(".node.follower", WAIT);
+  const alone = await follower.evaluate(({ id }) => Number(id.replace("node-", "")));
   const links = await page.$$eval(".link", (links, alone) => links.map(({ id }) => id).filter((id) => id.includes(`-${alone}`)), alone);
   const second = await page.$(`#${links[1]}`);
   for (const state of [".cut", ":not(.cut)", ".cut"]) {
@@ -467,6 +476,9 @@ async function main(browser) {
   await gives(page, alone, ["refuses", "reads only", "writes", "reads only"]);
   console.log("lab: a node that is cut off does what each level promises");
   await page.click("#check");
+  // The check goes on without the request that has started it.
+  await page.waitForSelector("#verdict[class]", WAIT);
+  await page.reload({ waitUntil: "domcontentloaded" });
   await shows(page, "verdict", "no client saw anything that its keyspace forbids");
   console.log(`lab: ${await page.$eval("#verdict", (verdict) => verdict.textContent)}`);
   const proof = await open(browser, await page.$eval("#details a", (link) => link.href));
