@@ -525,8 +525,8 @@ fn check_replays(scenario: &Scenario) -> Result<(), String> {
     if texts[0] == texts[1] { Ok(()) } else { Err(format!("{:?} replays differently", scenario.bug)) }
 }
 
-/// Runs `work` for each selected hunt, on all cores.
-fn for_each_hunt<T: Send>(work: impl Fn(&Hunt) -> T + Sync) -> Vec<T> {
+/// Runs `work` for each selected hunt, on all cores. Prints a line that begins with `verb` after each.
+fn for_each_hunt<T: Send>(verb: &str, work: impl Fn(&Hunt) -> T + Sync) -> Vec<T> {
     let only = std::env::var("BUG").ok();
     let is_wanted = |hunt: &&Hunt| only.as_ref().is_none_or(|name| name == hunt.bug.name());
     let hunts: Vec<&Hunt> = HUNTS.iter().filter(is_wanted).collect();
@@ -537,7 +537,9 @@ fn for_each_hunt<T: Send>(work: impl Fn(&Hunt) -> T + Sync) -> Vec<T> {
             scope.spawn(|| {
                 while let Some(one) = hunts.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let result = work(one);
-                    done.lock().expect("no holder panics").push(result);
+                    let mut done = done.lock().expect("no holder panics");
+                    done.push(result);
+                    println!("{verb} {} of {}: {}", done.len(), hunts.len(), one.bug.name());
                 }
             });
         }
@@ -563,7 +565,7 @@ fn every_known_bug_is_hunted() {
 
 #[test]
 fn every_known_bug_is_found() {
-    let found = for_each_hunt(|hunt| {
+    let found = for_each_hunt("tried", |hunt| {
         if known_seed(hunt.bug).is_some_and(|seed| broken_by(hunt, seed).is_some()) {
             return Ok(());
         }
@@ -581,7 +583,7 @@ fn every_known_bug_is_searched_for_minimized_and_replayed() {
     if std::env::var_os("SEARCH_BUGS").is_none() {
         return;
     }
-    let found = for_each_hunt(hunt);
+    let found = for_each_hunt("searched", hunt);
     let missed: Vec<&String> = found.iter().filter_map(|result| result.as_ref().err()).collect();
     print(found.iter().flatten());
     assert!(missed.is_empty(), "{missed:?}");
