@@ -107,9 +107,10 @@ impl<'a> Removal<'a> {
     /// The refusal for a member that does not respond, if it can acknowledge writes alone in some keyspace.
     #[must_use]
     pub fn risk_of_lost_writes(&self) -> Option<RemovalRefusal> {
+        // A new replica accepts writes as soon as it has copied the data, which is before the move ends.
         let has_data = |group: &GroupId| {
             let placement = self.cluster.metadata.replicas.get(group);
-            placement.is_some_and(|placement| placement.replicas.current.contains_key(&self.id))
+            placement.is_some_and(|placement| placement.replicas.since(self.id).is_some())
         };
         let writes_alone = |keyspace: &&Keyspace| {
             (keyspace.level == Level::Causal || keyspace.writes == Some(1))
@@ -180,9 +181,30 @@ mod tests {
     use super::{Cluster, Configuration, GroupId, NodeId, Removal};
     use crate::Liveness;
     use quorate_membership::{ClusterMetadata, GroupPlacement, InitialVoters, Member};
+    use quorate_node::declaration::Declarations;
 
     const LED: GroupId = GroupId(256);
     const EVENTUAL: GroupId = GroupId(1 << 20);
+
+    fn cluster<'a>(
+        list: ClusterMetadata,
+        down: &[u64],
+        configuration: &'a dyn Fn(GroupId) -> Configuration,
+    ) -> Cluster<'a> {
+        let connected = (1..=7).filter(|id| !down.contains(id)).map(NodeId).collect();
+        Cluster {
+            me: NodeId(7),
+            metadata: list.into(),
+            declarations: Default::default(),
+            in_force: 0,
+            leads: true,
+            liveness: Liveness::new(NodeId(7), &connected, &[].into()),
+            unix_ms: 0,
+            is_disk_low: false,
+            has_backup: false,
+            configuration,
+        }
+    }
 
     /// The silent replicas that keep `id` from being removed. Nodes 1 to 3 of seven keep the shards.
     fn lacking(id: u64, down: &[u64], known: &[u64], writes: u8) -> [Option<Vec<u64>>; 2] {
@@ -198,19 +220,8 @@ mod tests {
             leader,
         });
         list.groups.insert(LED, InitialVoters { first_candidate: leader, voters, placement });
-        let connected = (1..=7).filter(|id| !down.contains(id)).map(NodeId).collect();
-        let cluster = Cluster {
-            me: NodeId(7),
-            metadata: list.into(),
-            declarations: Default::default(),
-            in_force: 0,
-            leads: true,
-            liveness: Liveness::new(NodeId(7), &connected, &[].into()),
-            unix_ms: 0,
-            is_disk_low: false,
-            has_backup: false,
-            configuration: &|_| Configuration::of_voters(ids(known)),
-        };
+        let configuration = |_| Configuration::of_voters(ids(known));
+        let cluster = cluster(list, down, &configuration);
         let removal = Removal::new(&cluster, NodeId(id));
         let voters = removal.lacks_voters(LED);
         [voters, removal.lacks_writers(EVENTUAL, Some(writes))]
@@ -231,5 +242,19 @@ mod tests {
             assert_eq!(lacking(1, &[], known, 3), fine, "two replicas are all that is left");
         }
         assert_eq!(lacking(1, &[], &[1, 2], 2), [Some(vec![]), None], "3 is still copying");
+    }
+
+    #[test]
+    fn a_replica_that_joins_or_leaves_may_have_the_only_copy_of_a_write() {
+        let file = r#"keyspace = [{ name = "carts", level = "causal", data = "redis", select = 1 }]"#;
+        let declarations = Declarations::parse(file).unwrap();
+        let shard = declarations.get("carts").unwrap().id.shard(0);
+        let mut list = ClusterMetadata::of((1..=7).map(|id| Member::new(NodeId(id), "n", "")), 1);
+        list.start_replicas(&[shard], &[1, 2, 3].map(NodeId), Some(3));
+        list.replicas.get_mut(&shard).unwrap().move_to(&[2, 3, 4].map(NodeId).into(), |_| false);
+        let configuration = |_| Configuration::of_voters(vec![NodeId(7)]);
+        let cluster = Cluster { declarations: declarations.into(), ..cluster(list, &[], &configuration) };
+        let is_at_risk = |id: &u64| Removal::new(&cluster, NodeId(*id)).risk_of_lost_writes().is_some();
+        assert_eq!((1..=7).filter(is_at_risk).collect::<Vec<_>>(), [1, 2, 3, 4]);
     }
 }
