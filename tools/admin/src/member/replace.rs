@@ -57,15 +57,17 @@ impl Args {
             accept_lost_data: self.accept_lost_data,
             force: self.force,
         });
-        if let Some(old) =
-            client.member_list().await?.members.iter().find(|member| is_named(member, &self.old))
-        {
+        let mut named = client.member_list().await?.members;
+        named.retain(|member| is_named(member, &self.old));
+        if let Some(old) = named.first() {
             self.confirmation.ask(&removal_effect(old, self.accept_lost_data, self.force))?;
         }
         let started: JobInfo =
             job::start(repeated(async || api.send("/v1/members/replace", Some(&request)).await)).await?;
-        let was_done = started.phase.has_ended();
         let new_id = started.new_member.clone().unwrap_or_default();
+        // A job can end before the response to its start is sent. The new member may have the name of the old one.
+        let was_removed = named.iter().all(|member| format!("{:x}", member.id) == new_id);
+        let was_done = was_removed && started.phase.has_ended();
         let members = client.member_list().await?.members;
         let added = members.iter().find(|member| format!("{:x}", member.id) == new_id);
         if let Some(added) = added.filter(|added| added.name.is_empty()) {
