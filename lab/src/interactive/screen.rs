@@ -185,7 +185,10 @@ impl Verdict {
                 );
                 ("good", text)
             }
-            Verdict::Checked(_) => ("bad", "A keyspace violated its guarantee. This is a bug.".to_owned()),
+            Verdict::Checked(all) if all.iter().any(Checked::is_violated) => {
+                ("bad", "A keyspace violated its guarantee. This is a bug.".to_owned())
+            }
+            Verdict::Checked(_) => ("bad", "The check took too long, so the result is unknown.".to_owned()),
         };
         let checked = if let Verdict::Checked(checked) = self { &checked[..] } else { &[] };
         let details = checked.iter().zip(&KEYSPACES).map(|(checked, keyspace)| {
@@ -217,7 +220,7 @@ fn result<'a>(requests: impl Iterator<Item = &'a Request> + Clone) -> (ClientRes
 
 #[cfg(test)]
 mod tests {
-    use super::{ClientResults, result};
+    use super::{Checked, ClientResults, Verdict, VerdictKind, result};
     use crate::levels::observations::Request;
     use std::time::Duration;
 
@@ -253,5 +256,21 @@ mod tests {
         );
         check(&[request(true, false, 0)], ClientResults::Errors, "refuses");
         check(&[], ClientResults::Errors, "refuses");
+    }
+
+    #[test]
+    fn an_undecided_check_is_neither_a_success_nor_a_violation() {
+        let cases = [
+            (VerdictKind::Holds, None, "the result is unknown"),
+            (VerdictKind::Violated, None, "violated its guarantee"),
+            (VerdictKind::Unknown, Some("a write is lost".to_owned()), "violated its guarantee"),
+        ];
+        for (verdict_kind, loss, headline) in cases {
+            let undecided = Checked { operations: 1, verdict_kind: VerdictKind::Unknown, loss: None };
+            let verdict = Verdict::Checked(vec![undecided, Checked { operations: 1, verdict_kind, loss }]);
+            let shown = verdict.json();
+            assert!(verdict.is_bad());
+            assert!(shown["text"].as_str().unwrap().contains(headline), "{shown}");
+        }
     }
 }

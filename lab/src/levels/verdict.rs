@@ -33,6 +33,11 @@ impl Checked {
     pub(crate) fn holds(&self) -> bool {
         self.verdict_kind == VerdictKind::Holds && self.loss.is_none()
     }
+
+    /// Whether a violation was found. A check that ran out of time neither holds nor is violated.
+    pub(crate) fn is_violated(&self) -> bool {
+        self.verdict_kind == VerdictKind::Violated || self.loss.is_some()
+    }
 }
 
 /// Waits until all nodes have the same data, and reads it once more for the histories.

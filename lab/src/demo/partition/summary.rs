@@ -40,10 +40,15 @@ impl Summary {
             println!("\n{}\n{}\n{lesson}", self.table(), self.verdict());
             println!("{} shows how stale the reads were.", chart.display());
         }
-        match self.checked.iter().all(Checked::holds) {
-            true => Ok(()),
-            false => Err(Failure::new("a keyspace violated its guarantee: this is a bug")),
+        if self.checked.iter().any(Checked::is_violated) {
+            return Err(Failure::new("a keyspace violated its guarantee: this is a bug"));
         }
+        if !self.checked.iter().all(Checked::holds) {
+            return Err(Failure::new(
+                "the check took too long, so the result is unknown: run the demo again",
+            ));
+        }
+        Ok(())
     }
 
     fn connected(&self, keyspace: usize) -> Excerpt<'_> {
