@@ -259,10 +259,12 @@ impl Pipeline {
 
     /// Waits until all scores have arrived, and compares them with those that were written.
     fn finish_and_check(mut self) -> Result<(), String> {
-        for process in [self.relay(&["--until-empty"]), self.consumer(&["--until-end"])] {
-            if !process.wait().success() {
-                return Err("a program has failed: see its log in target/kafka/data".to_owned());
-            }
+        // The consumer stops at the end of the topic, so it may start only when the relay has published everything.
+        if !self.relay(&["--until-empty"]).wait().success() {
+            return Err("the relay has failed: see target/kafka/data/relay.log".to_owned());
+        }
+        if !self.consumer(&["--until-end"]).wait().success() {
+            return Err("the consumer has failed: see target/kafka/data/consume.log".to_owned());
         }
         let total = ROUNDS * SCORES;
         let mut expect: BTreeMap<String, usize> = BTreeMap::new();
