@@ -352,7 +352,8 @@ const HUNTS: &[Hunt] = &[
 
 /// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for example with seeds
 /// 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
-const TOO_RARE: [Bug; 14] = [
+const TOO_RARE: [Bug; 15] = [
+    bugs::LOST_LOG_REPLACED,
     bugs::EARLY_MESSAGE_DROPPED,
     bugs::DUPLICATE_AFTER_RESTART,
     bugs::REMOVAL_NOTICE_EARLY,

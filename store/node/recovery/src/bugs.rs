@@ -12,6 +12,7 @@ quorate_types::bugs! {
     // Splits.
     CHILD_NOT_OPENED, "child-not-opened", "A node opens a new shard only if it has a replica of it.";
     // Copies and damaged disks.
+    LOST_LOG_REPLACED, "lost-log-replaced", "A node that has lost its log creates an empty one, which a later start repairs under the old identity.";
     SECOND_PROCESS_ACCEPTED, "second-process-accepted", "Peers accept a copy of a member that is still connected.";
     OLDER_DISK_ACCEPTED, "older-disk-accepted", "Peers accept an old copy of a member's disk, although they know a later state of it.";
 }

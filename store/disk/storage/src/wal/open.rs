@@ -19,6 +19,19 @@ use std::sync::Arc;
 const SKIPPED_BATCHES: u64 = 1 << 32;
 
 impl Wal {
+    /// Whether `dir` has a log, which may be damaged. If so, [`Wal::open`] does not create a new one.
+    ///
+    /// # Errors
+    /// [`WalError::Disk`]; nothing was created.
+    pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, WalError> {
+        let names = match disk.list(dir) {
+            Err(DiskError::NotFound { .. }) => return Ok(false),
+            listed => listed?,
+        };
+        let has_segment = names.iter().any(|name| segment::parse_name(name).is_some());
+        Ok(has_segment || Extent::read(disk, dir)? != Some(Extent::default()))
+    }
+
     /// Opens the log in `dir`, or creates it, and returns its content. All of that is durable, including data that was
     /// unsynced before a crash, and the records of what is damaged. The caller holds the lock of the data directory.
     ///

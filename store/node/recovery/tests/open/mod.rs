@@ -10,7 +10,7 @@ use quorate_kv::KvOptions;
 use quorate_kv::watch::HubOptions;
 use quorate_node::MachineInput;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_recovery::{Log, OpenError, Opened, OpenedGroup, Plan, open, open_ephemeral};
+use quorate_recovery::{Log, OpenError, Opened, OpenedGroup, Plan, fork, open, open_ephemeral};
 use quorate_storage::disk::Survivors;
 use quorate_storage::{BootstrapRecord, DataDir, DataDirError, Disk, FaultyDisk};
 use quorate_table::{Engine, LaggingEngine, TableError};
@@ -76,10 +76,20 @@ impl Machinery {
     }
 
     fn lose_log(&self) {
-        for name in self.disk.list(Path::new(LOG_DIR)).unwrap() {
-            self.disk.remove(&Path::new(LOG_DIR).join(name)).unwrap();
+        self.lose_files(LOG_DIR, |_| true);
+    }
+
+    fn lose_files(&self, dir: &str, is_lost: impl Fn(&str) -> bool) {
+        let dir = Path::new(dir);
+        for name in self.disk.list(dir).unwrap().iter().filter(|name| is_lost(name)) {
+            self.disk.remove(&dir.join(name)).unwrap();
         }
-        self.disk.sync_dir(Path::new(LOG_DIR)).unwrap();
+        self.disk.sync_dir(dir).unwrap();
+    }
+
+    fn fork(&self) -> Result<(String, ClusterId), OpenError> {
+        let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
+        fork(&disk, Path::new(DIR), "copy")
     }
 }
 
@@ -220,6 +230,33 @@ fn missing_data_is_detected() {
     let whole_log = used(0);
     whole_log.tables.wipe();
     assert_eq!(state(&whole_log.open().unwrap()), (1, Some(MEMBERS[1]), 8, 0), "the log is complete");
+}
+
+#[test]
+fn a_lost_log_is_not_replaced() {
+    for left in [&[][..], &["progress"]] {
+        let without_gaps = used(0);
+        without_gaps.lose_files(DIR, |name| name.starts_with("gaps"));
+        let without_runs = used(0);
+        without_runs.fork().unwrap();
+        for machinery in [used(0), without_gaps, without_runs] {
+            machinery.lose_files(LOG_DIR, |name| !left.contains(&name));
+            machinery.tables.wipe();
+            assert!(matches!(machinery.open(), Err(OpenError::LogMissing)));
+            assert!(matches!(machinery.fork(), Err(OpenError::LogMissing)));
+            assert_eq!(machinery.disk.list(Path::new(LOG_DIR)).unwrap(), left);
+        }
+    }
+}
+
+#[test]
+fn a_log_without_segments_continues_after_its_terms() {
+    let machinery = used(0);
+    machinery.lose_files(LOG_DIR, |name| !name.starts_with("extent"));
+    let opened = machinery.open().unwrap();
+    let raft = opened.groups[0].group.raft();
+    assert!(raft.hard_state().term > Term(1));
+    assert!(raft.loss().is_some_and(|loss| loss.is_certain));
 }
 
 #[test]
