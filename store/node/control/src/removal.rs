@@ -37,8 +37,8 @@ pub enum RemovalRefusal {
     StillCopying { keyspace: String },
     #[error(
         "member {member:?} does not respond, and may have accepted writes in the keyspace {keyspace:?} that no other \
-         member has. Connect it again first, so that it can hand them over. If it is lost, repeat the command with \
-         --accept-lost-data"
+         member has. Connect it again first, so that it can hand them over. If it is lost, run `quorate member remove \
+         {member} --accept-lost-data`"
     )]
     MayHaveWrites { member: String, keyspace: String },
 }
