@@ -26,7 +26,7 @@ pub struct History {
     pub peer_address: String,
     /// The id of the separate cluster that this copy belongs to.
     pub fork: Option<ClusterId>,
-    /// The last runs of this directory, oldest first.
+    /// The last runs of this directory, oldest first. A restore counts as the first one.
     pub runs: Vec<Run>,
     /// The latest run of each other member.
     pub seen: BTreeMap<NodeId, Run>,
@@ -48,6 +48,12 @@ layout! {
 }
 
 impl History {
+    /// Whether the directory has had a durable log. A run and a fork are both recorded after the log was opened.
+    #[must_use]
+    pub fn has_had_log(&self) -> bool {
+        !self.runs.is_empty() || self.fork.is_some()
+    }
+
     /// Adds a finding to a list like [`History::damage`]. The start after a finding meets it again, which does not
     /// count.
     pub fn add_damage(damage: &mut Vec<(u64, String)>, unix_s: u64, description: &str) {

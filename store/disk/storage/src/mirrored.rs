@@ -22,7 +22,7 @@ pub enum Content {
     Valid(Bytes),
 }
 
-fn copies(path: &Path) -> [PathBuf; 2] {
+pub(crate) fn copies(path: &Path) -> [PathBuf; 2] {
     [path.to_owned(), path.with_extension("copy")]
 }
 

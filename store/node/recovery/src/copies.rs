@@ -1,9 +1,8 @@
 //! What an operator can declare about the data directory of a stopped node.
 
 use crate::error::OpenError;
-use crate::open::require_log;
 use quorate_consensus::raft::Loss;
-use quorate_storage::wal::UNKNOWN_GROUPS;
+use quorate_storage::wal::{LogFiles, UNKNOWN_GROUPS};
 use quorate_storage::{DataDir, Disk, History, Identity, Recovered, Wal, WalError, WalOptions};
 use quorate_types::{ClusterId, RowHash, StateHash};
 use std::path::Path;
@@ -43,7 +42,9 @@ pub fn fork(disk: &Arc<dyn Disk>, path: &Path, name: &str) -> Result<(String, Cl
     if identity.history.fork.unwrap_or(identity.cluster) == cluster && !identity.history.runs.is_empty() {
         return Err(OpenError::ForkInUse { name: name.to_owned() });
     }
-    require_log(disk.as_ref(), &data_dir)?;
+    if LogFiles::find(disk.as_ref(), &data_dir.log_dir())? != LogFiles::WithExtent {
+        return Err(OpenError::IncompleteCopy { dir: data_dir.log_dir() });
+    }
     let options = WalOptions::new(identity.cluster, identity.node);
     let (mut wal, mut recovered) = Wal::open(disk.clone(), &data_dir.log_dir(), options)?;
     doubt_all(&mut wal, &mut recovered)?;

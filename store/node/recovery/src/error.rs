@@ -23,6 +23,18 @@ pub enum OpenError {
     /// The directory has data but no log.
     #[error("the log is missing, and with it the votes and entries that this node acknowledged")]
     LogMissing,
+    /// The log has segments, but no record of its length.
+    #[error(
+        "the log has lost its file `extent`, so it may lack votes and entries that this node acknowledged. If no other \
+         member has the data, start once with --accept-lost-writes"
+    )]
+    ExtentMissing,
+    /// A copy cannot be forked without its log.
+    #[error(
+        "the log {dir} is missing or incomplete; nothing was changed. The new cluster needs the copies of all members: \
+         copy this data directory again, with its log"
+    )]
+    IncompleteCopy { dir: PathBuf },
     /// A peer has refused this directory.
     #[error("the other members know a later data directory of this member: this one is new, or an old copy")]
     Superseded,
@@ -59,6 +71,7 @@ impl OpenError {
         matches!(
             self,
             OpenError::LogMissing
+                | OpenError::ExtentMissing
                 | OpenError::Superseded
                 | OpenError::Log(WalError::Corrupt { .. })
                 | OpenError::DataDir(DataDirError::IdentityLost { .. })

@@ -11,7 +11,7 @@ use crate::{runs, skipped};
 use quorate_consensus::raft::Raft;
 use quorate_node::Machine;
 use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Declarations};
-use quorate_storage::wal::UNKNOWN_GROUPS;
+use quorate_storage::wal::{LogFiles, UNKNOWN_GROUPS};
 use quorate_storage::{
     DataDir, DataDirError, Disk, DiskError, Gaps, History, Identity, Recovered, Wal, WalOptions,
 };
@@ -64,17 +64,16 @@ pub fn open(
         return Err(OpenError::Superseded);
     }
     plan.crash_recovery.recorder.iter().for_each(|recorder| recorder.start());
-    let gaps = Gaps::read(disk.as_ref(), path).map_err(DataDirError::from)?;
-    // Both are written after the log. Either can be missing alone: a fork clears the runs, and a disk can lose `gaps`.
-    if gaps.is_some() || !identity.history.runs.is_empty() {
-        require_log(disk.as_ref(), &data_dir)?;
+    if identity.history.has_had_log() {
+        require_log(disk.as_ref(), &data_dir, plan)?;
     }
     let options = WalOptions { cluster, node, segment_bytes: plan.segment_bytes };
     let (mut wal, mut recovered) = Wal::open(disk.clone(), &data_dir.log_dir(), options)?;
     if let Some(place) = &recovered.doubtful {
         tracing::warn!(%place, "dropped the last batch of the log: a power failure has interrupted it, or the disk has damaged it. If it was acknowledged, only other members have its writes");
     }
-    // `gaps` is written once the log of the default keyspace is durable. If that is missing now, it was lost.
+    // Each run writes this record once the log of the default keyspace is durable. If that is missing now, it was lost.
+    let gaps = Gaps::read(disk.as_ref(), path).map_err(DataDirError::from)?;
     if gaps.is_some() && recovered.groups.is_empty() {
         return Err(OpenError::LogMissing);
     }
@@ -103,11 +102,15 @@ pub fn open(
     open_keyspaces(opener, Log::durable(wal), bootstrap, Some(dir), now, seed)
 }
 
-/// Refuses a directory without a log, before [`Wal::open`] would create one. A new log has no bound for the terms of
-/// the lost one, so a later repair of it would let the member vote in these terms again.
-pub(crate) fn require_log(disk: &dyn Disk, data_dir: &DataDir) -> Result<(), OpenError> {
+/// Refuses a directory without a log or its extent, before [`Wal::open`] would create them. A new extent has no bound
+/// for the terms that were lost, so a later repair would let the member vote in these terms again.
+fn require_log(disk: &dyn Disk, data_dir: &DataDir, plan: &Plan) -> Result<(), OpenError> {
     bug!(LOST_LOG_REPLACED, return Ok(()));
-    if Wal::exists(disk, &data_dir.log_dir())? { Ok(()) } else { Err(OpenError::LogMissing) }
+    match LogFiles::find(disk, &data_dir.log_dir())? {
+        LogFiles::Missing => Err(OpenError::LogMissing),
+        LogFiles::OnlySegments if !plan.allows_data_loss => Err(OpenError::ExtentMissing),
+        LogFiles::OnlySegments | LogFiles::WithExtent => Ok(()),
+    }
 }
 
 /// Creates the default keyspace in memory. All data is lost when the node stops. For `now` and `seed`, see [`open`].

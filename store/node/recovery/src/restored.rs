@@ -10,12 +10,12 @@
 //! rejects the directory.
 
 use crate::plan::Plan;
-use crate::shard_tables;
+use crate::{runs, shard_tables};
 use quorate_consensus::raft::{Configuration, HardState, LogWrite, SnapshotMeta};
 use quorate_kv::Kv;
 use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{DEFAULT_GROUP, DEFAULT_KEYSPACE, Declarations, Keyspace};
-use quorate_storage::{DataDir, DataDirError, Disk, Identity, Wal, WalError, WalOptions};
+use quorate_storage::{DataDir, DataDirError, Disk, History, Identity, Wal, WalError, WalOptions};
 use quorate_table::{Engine, TableError, Tables};
 use quorate_types::{ClusterId, LogIndex, Revision, RowHash, StateHash, Term};
 use std::path::{Path, PathBuf};
@@ -120,13 +120,15 @@ pub fn restore<T, E: std::error::Error + 'static>(
         wal.append(group, &write)?;
     }
     wal.sync()?;
+    // Without a run, a first start would take a lost log for one that does not exist yet.
+    let mut history = History::default();
+    runs::begin(&mut history.runs, plan.run_token, wal.next_batch());
     wal.close()?;
 
     let name = plan.name.clone();
     // A restored member has data, so it needs no bootstrap.
     let bootstrap = quorate_storage::BootstrapRecord::default();
-    let identity =
-        Identity { cluster, node: plan.me, name, bootstrap, history: quorate_storage::History::default() };
+    let identity = Identity { cluster, node: plan.me, name, bootstrap, history };
     data_dir.establish(disk.as_ref(), &identity)?;
     Ok(filled)
 }

@@ -31,6 +31,7 @@ mod usage;
 
 pub use coverage_points::COVERAGE_POINTS;
 pub use error::WalError;
+pub use open::LogFiles;
 pub use reader::{Location, RetentionLimits, WalReader};
 pub use recovery::{Damage, Recovered};
 pub use replay::{RecoveredGroup, UNKNOWN_GROUPS};
@@ -476,7 +477,8 @@ impl Wal {
     /// remains, which is still true.
     fn try_note_extent(&mut self) -> Result<bool, DiskError> {
         match self.note_extent() {
-            Err(DiskError::Full { .. }) => Ok(false),
+            // The first record cannot wait for free space: the next start would take it for lost.
+            Err(DiskError::Full { .. }) if self.noted.term_max > Term(0) => Ok(false),
             noted => noted.map(|()| true),
         }
     }

@@ -8,6 +8,7 @@ use super::replay::RecoveredGroup;
 use super::segment::{self, Segment};
 use super::{RetentionLimits, TERMS_AHEAD, Wal, WalError, WalOptions, coverage_points};
 use crate::disk::{Disk, DiskError};
+use crate::mirrored;
 use crate::set_aside::set_aside;
 use quorate_consensus::raft::LogWrite;
 use quorate_types::{GroupId, Term};
@@ -18,20 +19,39 @@ use std::sync::Arc;
 /// A repaired log skips this many numbers of batches, so that it is ahead of all that were lost.
 const SKIPPED_BATCHES: u64 = 1 << 32;
 
-impl Wal {
-    /// Whether `dir` has a log, which may be damaged. If so, [`Wal::open`] does not create a new one.
+/// Which files of a log a directory has. Their content can be damaged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LogFiles {
+    /// Neither a segment nor the extent.
+    Missing,
+    /// Segments without the extent. Nothing shows whether they are complete.
+    OnlySegments,
+    /// At least the extent, which bounds what the segments can have lost. Every log that was open has it.
+    WithExtent,
+}
+
+impl LogFiles {
+    /// Lists `dir`, which need not exist. Changes nothing.
     ///
     /// # Errors
-    /// [`WalError::Disk`]; nothing was created.
-    pub fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, WalError> {
+    /// [`WalError::Disk`].
+    pub fn find(disk: &dyn Disk, dir: &Path) -> Result<LogFiles, WalError> {
         let names = match disk.list(dir) {
-            Err(DiskError::NotFound { .. }) => return Ok(false),
+            Err(DiskError::NotFound { .. }) => Vec::new(),
             listed => listed?,
         };
-        let has_segment = names.iter().any(|name| segment::parse_name(name).is_some());
-        Ok(has_segment || Extent::read(disk, dir)? != Some(Extent::default()))
+        let extents = mirrored::copies(&Extent::path(dir));
+        if names.iter().any(|name| extents.contains(&dir.join(name))) {
+            Ok(LogFiles::WithExtent)
+        } else if names.iter().any(|name| segment::parse_name(name).is_some()) {
+            Ok(LogFiles::OnlySegments)
+        } else {
+            Ok(LogFiles::Missing)
+        }
     }
+}
 
+impl Wal {
     /// Opens the log in `dir`, or creates it, and returns its content. All of that is durable, including data that was
     /// unsynced before a crash, and the records of what is damaged. The caller holds the lock of the data directory.
     ///

@@ -235,18 +235,33 @@ fn missing_data_is_detected() {
 #[test]
 fn a_lost_log_is_not_replaced() {
     for left in [&[][..], &["progress"]] {
-        let without_gaps = used(0);
-        without_gaps.lose_files(DIR, |name| name.starts_with("gaps"));
-        let without_runs = used(0);
-        without_runs.fork().unwrap();
-        for machinery in [used(0), without_gaps, without_runs] {
+        let forked = used(0);
+        forked.fork().unwrap();
+        for machinery in [used(0), forked] {
             machinery.lose_files(LOG_DIR, |name| !left.contains(&name));
+            machinery.lose_files(DIR, |name| name.starts_with("gaps"));
             machinery.tables.wipe();
             assert!(matches!(machinery.open(), Err(OpenError::LogMissing)));
-            assert!(matches!(machinery.fork(), Err(OpenError::LogMissing)));
+            assert!(matches!(machinery.fork(), Err(OpenError::IncompleteCopy { .. })));
             assert_eq!(machinery.disk.list(Path::new(LOG_DIR)).unwrap(), left);
         }
     }
+}
+
+#[test]
+fn a_log_needs_one_copy_of_its_extent_or_consent() {
+    let complete = (1, Some(MEMBERS[1]), 8, 8);
+    for lost in ["extent", "extent.copy"] {
+        let machinery = used(0);
+        machinery.lose_files(LOG_DIR, |name| name == lost);
+        assert_eq!(state(&machinery.open().unwrap()), complete);
+    }
+    let machinery = used(0);
+    machinery.lose_files(LOG_DIR, |name| name.starts_with("extent"));
+    assert!(matches!(machinery.open(), Err(OpenError::ExtentMissing)));
+    assert!(matches!(machinery.fork(), Err(OpenError::IncompleteCopy { .. })));
+    assert!(machinery.open().is_err_and(|error| error.needs_new_member()), "a refusal creates no extent");
+    assert_eq!(state(&machinery.open_as(&Plan { allows_data_loss: true, ..plan() }).unwrap()), complete);
 }
 
 #[test]

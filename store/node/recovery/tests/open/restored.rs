@@ -64,6 +64,16 @@ fn a_node_can_start_with_a_restored_directory() {
 }
 
 #[test]
+fn a_restored_directory_that_has_lost_its_data_does_not_start_empty() {
+    let machinery = Machinery::new(1);
+    restored(&machinery, &[DEFAULT_KEYSPACE], false).unwrap();
+    machinery.lose_log();
+    machinery.tables.wipe();
+    let cluster = machinery.cluster();
+    assert!(matches!(machinery.open_as(&Plan { cluster, ..plan() }), Err(OpenError::LogMissing)));
+}
+
+#[test]
 fn only_members_with_the_same_backups_form_a_cluster() {
     let cluster = |keyspaces: &[&str]| {
         let machinery = Machinery::new(1);
