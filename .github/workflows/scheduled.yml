@@ -57,7 +57,7 @@ jobs:
           - split-speed
           - instructions
           - saga-timers
-          - soak --minutes 45
+          - soak --minutes 60
           - teams programs
           - teams flood
           - teams idle

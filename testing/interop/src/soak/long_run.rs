@@ -1,7 +1,8 @@
 //! The long form: three nodes under load, of which one is restarted again and again, and one is replaced.
 //! During each of these faults, a job copies a keyspace that clients write to.
 //!
-//! **Invariant.** The first node is never restarted, so a leak cannot hide behind restarts.
+//! **Invariants.** The first node is never restarted, so a leak cannot hide behind restarts. All rounds have the same
+//! time for faults, so a leak cannot hide in memory that a harder warm-up has left free.
 
 use super::load::{self, Clients};
 use super::nodes::{Addresses, MIB, Node, Setup, disk_bound};
@@ -22,13 +23,25 @@ const SEGMENT_LEN_BYTES: u64 = 16 * MIB;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Progress is printed and the files are written after this many samples.
 const SAMPLES_PER_REPORT: u32 = 6;
-/// A run has this many phases, with a restart or the replacement between them. A short run has fewer.
-const PHASES: u32 = 10;
-const PHASE_MIN: Duration = Duration::from_secs(45);
-const REPLACED_AFTER_PHASE: u32 = 3;
+/// A round begins with faults, and is quiet afterwards. In an hour, each window of a trend has three whole rounds.
+const ROUND: Duration = Duration::from_secs(225);
+/// The share of a round in which faults begin, one after the other.
+///
+/// The allocator takes about 25 faults to reach its final size, and they must fit into the warm-up. The rest of the
+/// round is needed to check the bound for the disk.
+const FAULTS_SHARE: f64 = 1.0 / 3.0;
+/// Counted from 0. It is early, so that the new member has a long series.
+const ROUND_OF_REPLACEMENT: u32 = 1;
 const DOWNTIME: Duration = Duration::from_secs(10);
 /// The log for an absent member is on top of the bound, until this long after the member has caught up.
 const CLEAN_UP_TIME: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Restart,
+    Kill,
+    Replace,
+}
 
 struct Run<'a> {
     binary: &'a Path,
@@ -88,27 +101,48 @@ pub async fn run(binary: &Path, dir: &Path, length: Duration) -> Result<(), Stri
 impl Run<'_> {
     /// Restarts and replaces members until the time is over.
     async fn disturb(&self, setup: &Setup, nodes: &mut [Node; 3], length: Duration) -> Result<(), String> {
-        let phases = PHASES.min((length.as_secs() / PHASE_MIN.as_secs()) as u32);
-        for phase in 1..=phases {
-            let end = self.begun + length * phase / phases;
+        let rounds = (length.div_duration_f64(ROUND) as u32).max(ROUND_OF_REPLACEMENT + 1);
+        let round_length = length / rounds;
+        for round in 0..rounds {
+            let start = self.begun + round_length * round;
+            let replacement = (round == ROUND_OF_REPLACEMENT).then_some(Fault::Replace);
+            let restarts = [Fault::Restart, Fault::Kill].into_iter().cycle();
+            let label = if replacement.is_some() { "replace" } else { "faults" };
+            self.report.borrow_mut().events.push((self.begun.elapsed().as_secs_f64(), label));
+            for fault in replacement.into_iter().chain(restarts) {
+                self.inject_during_job(fault, setup, nodes).await?;
+                if start.elapsed() >= round_length.mul_f64(FAULTS_SHARE) {
+                    break;
+                }
+            }
+
+            self.bound_from.set(Some(Instant::now() + CLEAN_UP_TIME));
+            let end = start + round_length;
             while Instant::now() < end {
                 sleep_until(end.min(Instant::now() + SAMPLE_INTERVAL).into()).await;
                 nodes.iter_mut().try_for_each(Node::check_alive)?;
             }
-            if phase == phases {
-                break;
-            }
-            let copy = self.start_command(&nodes[0], "keyspace copy sharded copied --shards 2 --wait 3m");
-            match phase {
-                REPLACED_AFTER_PHASE => self.replace(setup, nodes).await?,
-                _ if phase % 2 == 0 => self.restart(&mut nodes[1], "KILL", "kill").await?,
-                _ => self.restart(&mut nodes[1], "TERM", "restart").await?,
-            }
-            let copied = copy.await?;
-            println!("{} {}", self.clock(), copied.trim());
-            self.start_command(&nodes[0], "keyspace delete copied --keep 0s --yes").await?;
-            self.bound_from.set(Some(Instant::now() + CLEAN_UP_TIME));
         }
+        Ok(())
+    }
+
+    async fn inject_during_job(
+        &self,
+        fault: Fault,
+        setup: &Setup,
+        nodes: &mut [Node; 3],
+    ) -> Result<(), String> {
+        // A restart must not hide that the node had exited by itself.
+        nodes.iter_mut().try_for_each(Node::check_alive)?;
+        let copy = self.start_command(&nodes[0], "keyspace copy sharded copied --shards 2 --wait 3m");
+        match fault {
+            Fault::Restart => self.restart(&mut nodes[1], "TERM", "restart").await?,
+            Fault::Kill => self.restart(&mut nodes[1], "KILL", "kill").await?,
+            Fault::Replace => self.replace(setup, nodes).await?,
+        }
+        let copied = copy.await?;
+        println!("{} {}", self.clock(), copied.lines().next().unwrap_or_default());
+        self.start_command(&nodes[0], "keyspace delete copied --keep 0s --yes").await?;
         Ok(())
     }
 
@@ -120,7 +154,7 @@ impl Run<'_> {
         async { running.await.map_err(|panic| panic.to_string())? }
     }
 
-    async fn restart(&self, node: &mut Node, signal: &str, label: &'static str) -> Result<(), String> {
+    async fn restart(&self, node: &mut Node, signal: &str, label: &str) -> Result<(), String> {
         self.begin_absence(node, label);
         node.stop(Some(signal)).await?;
         sleep(DOWNTIME).await;
@@ -160,9 +194,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn begin_absence(&self, node: &Node, label: &'static str) {
+    fn begin_absence(&self, node: &Node, label: &str) {
         println!("{} {label} {}", self.clock(), node.name);
-        self.report.borrow_mut().events.push((self.begun.elapsed().as_secs_f64(), label));
         self.meters.borrow_mut().remove(&node.name);
         self.bound_from.set(None);
     }

@@ -16,7 +16,7 @@ pre { padding: 12px; } h2 { font-size: 16px; } li { color: var(--bad); }\n";
 #[derive(Default)]
 pub struct Report {
     pub samples: Vec<Sample>,
-    /// Restarts and changes of members, with their times in seconds.
+    /// The start of each round of faults in seconds, with its label.
     pub events: Vec<(f64, &'static str)>,
     /// The checks that have failed so far, except for growth.
     pub failures: Vec<String>,
