@@ -134,7 +134,10 @@ impl Run<'_> {
     ) -> Result<(), String> {
         // A restart must not hide that the node had exited by itself.
         nodes.iter_mut().try_for_each(Node::check_alive)?;
-        let copy = self.start_command(&nodes[0], "keyspace copy sharded copied --shards 2 --wait 3m");
+        // A deleted name is free only when all members have confirmed that, and this fault can come first.
+        let name = format!("copy-{}", self.begun.elapsed().as_millis());
+        let copy =
+            self.start_command(&nodes[0], &format!("keyspace copy sharded {name} --shards 2 --wait 3m"));
         match fault {
             Fault::Restart => self.restart(&mut nodes[1], "TERM", "restart").await?,
             Fault::Kill => self.restart(&mut nodes[1], "KILL", "kill").await?,
@@ -142,7 +145,7 @@ impl Run<'_> {
         }
         let copied = copy.await?;
         println!("{} {}", self.clock(), copied.lines().next().unwrap_or_default());
-        self.start_command(&nodes[0], "keyspace delete copied --keep 0s --yes").await?;
+        self.start_command(&nodes[0], &format!("keyspace delete {name} --keep 0s --yes")).await?;
         Ok(())
     }
 
