@@ -29,8 +29,8 @@ struct Disk {
     /// The truncations of the log in memory that are not durable yet.
     truncations: VecDeque<LogIndex>,
     harmed: bool,
-    /// The entries before the last stop, if the node may lose them.
-    before: Option<Terms>,
+    /// If the node may lose entries: its log before the last stop, and earlier logs that are not repaired yet.
+    before: Vec<Terms>,
     /// The last entry that the node has acknowledged to a leader since its start.
     acknowledged: Option<(LogIndex, Term)>,
 }
@@ -88,9 +88,7 @@ impl Disks {
             .for_each(|term| terms.push(term));
         let harmed = self.harmed.contains(&node);
         let earlier = self.disks.remove(&node).filter(|_| self.from_memory || harmed);
-        // What damage has destroyed still counts after a second start, until the node has it again.
-        let is_unrepaired = |before: &Terms| raft.loss().is_some() && raft.last_index() < before.last();
-        let before = earlier.map(|disk| disk.before.filter(is_unrepaired).unwrap_or(disk.terms));
+        let before = earlier.map(|disk| disk.into_earlier_logs(raft, !self.from_memory)).unwrap_or_default();
         let synced = terms.clone();
         let disk = Disk {
             hard_state: raft.hard_state(),
@@ -251,7 +249,7 @@ impl Disks {
         let has = |terms: &Terms| index <= terms.start() || terms.at(index) == Some(term);
         let holds = |node: NodeId| {
             let disk = self.disks.get(&node);
-            disk.is_some_and(|disk| has(&disk.terms) || disk.before.as_ref().is_some_and(has))
+            disk.is_some_and(|disk| has(&disk.terms) || disk.before.iter().any(has))
         };
         let configuration = self.quorum_for(index);
         let outgoing = configuration.outgoing();
@@ -279,6 +277,23 @@ impl Disk {
         if self.terms.take(write) {
             self.truncations.pop_front();
         }
+    }
+
+    /// The logs whose entries still count after the node has started as `raft`.
+    ///
+    /// An acknowledgment can arrive after damage has destroyed the entry. That is safe while the node votes as if it
+    /// had the entry. [`Self::check_start`] has ensured this for the last log.
+    fn into_earlier_logs(self, raft: &Raft, keeps_entries: bool) -> Vec<Terms> {
+        let mut logs = vec![self.terms];
+        let Some(loss) = raft.loss() else { return logs };
+        for mut log in self.before.into_iter().filter(|log| raft.last_index() < log.last()) {
+            let forgotten = log.iter().find(|(index, term)| (*term, *index) > loss.upto);
+            if keeps_entries && let Some((index, _)) = forgotten {
+                log.truncate_from(index);
+            }
+            logs.push(log);
+        }
+        logs
     }
 
     /// Compares the state of a starting node with what its disk must contain. Entries are compared only if

@@ -70,3 +70,29 @@ fn a_response_must_be_correct_and_durable_on_a_quorum() {
     check(broken, run(2, ONE, |response| response.index = LogIndex(2)));
     check(broken, run(2, ONE, |response| response.outcome = Ok(Outcome::Done)));
 }
+
+#[test]
+fn a_destroyed_entry_counts_only_while_its_node_knows_of_the_loss() {
+    // Node 2 starts with an empty log, once for each of `losses`: the last term that it knows to be lost.
+    let run = |is_synced: bool, losses: &'static [u64]| {
+        move |oracle: &mut Oracle| {
+            for id in (1..=3).map(NodeId) {
+                start(oracle, id, &node(id, &[]));
+                if id == ONE || id == TWO && is_synced {
+                    persist(oracle, id, None, vec![request(1, 7, put("k", "v"))]);
+                }
+            }
+            oracle.on_harmed(Time(0), TWO);
+            for term in losses {
+                oracle.on_crashed(Time(0), TWO);
+                start(oracle, TWO, &node_with_loss(TWO, 3, &[], (1, 0), Loss::of_terms(Term(*term), true)));
+            }
+            let response = write_and_apply(oracle);
+            oracle.on_write_response(Time(1), ONE, 7, &response);
+        }
+    };
+    check(None, run(true, &[1]));
+    check(None, run(true, &[1, 1, 1]));
+    check(Some(Invariant::Durability), run(true, &[1, 0]));
+    check(Some(Invariant::Durability), run(false, &[1, 1]));
+}

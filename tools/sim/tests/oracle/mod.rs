@@ -8,8 +8,8 @@ mod requests;
 mod watches;
 
 use quorate_consensus::raft::{
-    Body, Config, Configuration, Entry, HardState, LogWrite, Message, Payload, ProposalId, Raft, Restored,
-    Role, SnapshotMeta,
+    Body, Config, Configuration, Entry, HardState, LogWrite, Loss, Message, Payload, ProposalId, Raft,
+    Restored, Role, SnapshotMeta,
 };
 use quorate_kv::watch::{HubInput, HubOptions, StreamId, WatchHub, WatchMessage, WatchRequest, WatchSpec};
 use quorate_kv::{Applied, Command, Envelope, KeyRange, Kv, Outcome, PutRequest, SessionWrite};
@@ -48,6 +48,10 @@ fn no_ops(terms: &[u64]) -> Vec<Entry> {
 
 /// A node whose log has entries with these terms.
 fn node_in(id: NodeId, voters: u64, terms: &[u64], term: u64, vote: u64) -> Node {
+    node_with_loss(id, voters, terms, (term, vote), Loss::default())
+}
+
+fn node_with_loss(id: NodeId, voters: u64, terms: &[u64], (term, vote): (u64, u64), loss: Loss) -> Node {
     let configuration = Configuration::of_voters((1..=voters).map(NodeId).collect());
     let restored = Restored {
         hard_state: HardState { term: Term(term), vote: (vote > 0).then_some(NodeId(vote)) },
@@ -56,7 +60,7 @@ fn node_in(id: NodeId, voters: u64, terms: &[u64], term: u64, vote: u64) -> Node
         applied: LogIndex(0),
         complete_since: Term(0),
         lacks_data: false,
-        loss: Default::default(),
+        loss,
         compacted_terms: Default::default(),
         committed: LogIndex(0),
     };
