@@ -1,7 +1,6 @@
 //! Encodings that follow from a list of fields.
 
 use crate::codec::{Codec, DecodeError, Reader, Write, encode_list};
-use crate::ordering::CollectMap;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -255,7 +254,7 @@ impl<K: Codec + Ord, V: Codec> Codec for BTreeMap<K, V> {
     }
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(input.list(Codec::decode)?.into_iter().collect_map())
+        Ok(input.list(Codec::decode)?.into_iter().collect())
     }
 }
 

@@ -21,7 +21,6 @@ mod id;
 pub mod layout;
 mod lock;
 mod named_enum;
-mod ordering;
 mod rng;
 mod shard_set;
 mod time;
@@ -41,7 +40,6 @@ pub use id::{
     Term,
 };
 pub use lock::Lock;
-pub use ordering::{CollectMap, SharedSort};
 pub use rng::Rng;
 pub use shard_set::{BUCKETS, ShardSet};
 pub use time::Time;

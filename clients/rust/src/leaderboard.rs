@@ -10,7 +10,6 @@ use crate::json::{self, Message};
 use bytes::Bytes;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use quorate_types::CollectMap;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
@@ -144,7 +143,7 @@ impl Leaderboard {
         scores: impl IntoIterator<Item = (P, f64)>,
     ) -> Result<BTreeMap<String, f64>, Error> {
         let scores: BTreeMap<String, f64> =
-            scores.into_iter().map(|(player, score)| (player.into(), score)).collect_map();
+            scores.into_iter().map(|(player, score)| (player.into(), score)).collect();
         let body = serde_json::to_vec(&scores).expect("names and numbers have a text");
         let response: BTreeMap<String, Score> =
             self.send_request(Rpc::write_once("add scores"), Method::POST, "/scores", body).await?;

@@ -3,7 +3,7 @@
 //! Source of the ring: DeCandia et al.: "Dynamo" (2007), §4.2.
 
 use quorate_membership::{ClusterMetadata, Member, MemberCommand};
-use quorate_types::{CollectMap, GroupId, NodeId, StateHash};
+use quorate_types::{GroupId, NodeId, StateHash};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +54,7 @@ fn modulo(nodes: u64) -> impl Fn(u64) -> BTreeSet<NodeId> {
 
 fn ring(nodes: u64) -> impl Fn(u64) -> BTreeSet<NodeId> {
     let points = |node| (0..VIRTUAL_NODES).map(move |point| (hash(node, point), NodeId(node)));
-    let points: BTreeMap<u64, NodeId> = (1..=nodes).flat_map(points).collect_map();
+    let points: BTreeMap<u64, NodeId> = (1..=nodes).flat_map(points).collect();
     move |key| {
         let clockwise = points.range(key..).chain(&points);
         let mut seen = BTreeSet::new();

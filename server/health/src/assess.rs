@@ -8,7 +8,6 @@ use crate::rules;
 use crate::status::NodeStatus;
 use crate::text::{counted, list};
 use crate::tolerance::tolerance;
-use quorate_types::SharedSort;
 use std::cmp::Reverse;
 
 /// The health of a cluster, from the statuses of any of its nodes. The newest status of each node counts. `unreached`
@@ -39,7 +38,7 @@ fn sorted_findings(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Vec<Fin
     for finding in &mut findings {
         finding.since_unix_s = finding.since_unix_s.or_else(|| onset(cluster, finding));
     }
-    findings.shared_sort_by_key(|finding| (Reverse(finding.severity), finding.kind));
+    findings.sort_by_key(|finding| (Reverse(finding.severity), finding.kind));
     findings
 }
 

@@ -7,7 +7,6 @@ use crate::health::NodeState;
 use crate::status::{MemberStatus, NodeStatus};
 use crate::text::address;
 use quorate_node::declaration::DEFAULT_KEYSPACE;
-use quorate_types::{CollectMap, SharedSort};
 use std::collections::BTreeMap;
 
 /// A member that nobody has heard for this long is down.
@@ -70,9 +69,9 @@ impl<'a> Cluster<'a> {
         if statuses.is_empty() {
             statuses.push((&newest.name, newest));
         }
-        statuses.shared_sort_by_key(|(name, _)| *name);
+        statuses.sort_by_key(|(name, _)| *name);
         let member = |listed: &'a MemberStatus| (&*listed.name, Member::new(listed, &statuses, unreached));
-        let members = newest.members.iter().map(member).collect_map();
+        let members: BTreeMap<_, _> = newest.members.iter().map(member).collect();
         let unix_s = statuses.iter().map(|(_, status)| status.unix_s).max()?;
         Some(Cluster { unix_s, statuses, members, unreached })
     }

@@ -5,7 +5,6 @@
 use crate::cluster::Cluster;
 use crate::finding::Finding;
 use crate::status::{Event, EventKind};
-use quorate_types::SharedSort;
 use std::collections::BTreeMap;
 
 /// Older events are not shown.
@@ -44,7 +43,7 @@ pub fn merged(cluster: &Cluster<'_>) -> Vec<Event> {
         .flat_map(|(node, status)| status.events.iter().map(move |event| (*node, event)));
     let mut all: Vec<_> =
         all.filter(|(_, event)| event.unix_s.saturating_add(EVENTS_KEPT_S) >= cluster.unix_s).collect();
-    all.shared_sort_by_key(|(_, event)| event.unix_s);
+    all.sort_by_key(|(_, event)| event.unix_s);
     let mut last_shown: BTreeMap<_, (&str, u64)> = BTreeMap::new();
     let mut events = Vec::new();
     for (node, event) in all {

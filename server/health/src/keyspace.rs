@@ -6,7 +6,6 @@ use crate::status::{
     CatchUp, FollowerStatus, KeyspaceStatus, ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus,
 };
 use quorate_node::declaration::{self, DEFAULT_WRITE_QUORUM, Data, Level};
-use quorate_types::CollectMap;
 use std::collections::BTreeMap;
 
 /// An election takes less time.
@@ -175,9 +174,8 @@ impl<'a> Shard<'a> {
         let replicas = reports.iter().filter_map(|(_, report)| report.replica.as_ref());
         let due_index = replicas.map(|replica| replica.earlier_index).max().unwrap_or(0);
         let up = shard.nodes().filter(|node| !lacks_leader && cluster.is_up(node));
-        shard.behind = up
-            .filter_map(|node| Some((node, shard.lag_of(cluster, node, due_index, reports)?)))
-            .collect_map();
+        shard.behind =
+            up.filter_map(|node| Some((node, shard.lag_of(cluster, node, due_index, reports)?))).collect();
         shard
     }
 

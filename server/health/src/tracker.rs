@@ -11,7 +11,6 @@ use crate::status::{
     ClientLoad, ClientName, Event, EventKind, KeyLoad, KeyspaceStatus, NodeStatus, Onset, RefusalCause,
     RefusalStatus,
 };
-use quorate_types::{CollectMap, SharedSort};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 
@@ -173,7 +172,7 @@ impl Tracker {
             *counts.entry(client).or_default() += requests;
         }
         let mut counts = Vec::from_iter(counts);
-        counts.shared_sort_by_key(|(_, requests)| std::cmp::Reverse(*requests));
+        counts.sort_by_key(|(_, requests)| std::cmp::Reverse(*requests));
         let load = |(client, requests): (&ClientName, u64)| ClientLoad {
             client: client.clone(),
             requests_per_s: requests * 1000 / period_ms,
@@ -245,7 +244,7 @@ impl Tracker {
     }
 
     fn positions(&self) -> BTreeMap<&Identity, usize> {
-        self.keyspaces.iter().zip(0..).collect_map()
+        self.keyspaces.iter().zip(0..).collect()
     }
 
     /// Adapts the past to other keyspaces. The counters of a new one start at their current values.
@@ -281,7 +280,7 @@ impl Tracker {
             .iter()
             .filter_map(|keyspace| Some((keyspace.declaration.id.0, keyspace.split?.new_shard)));
         self.splits =
-            splits.map(|split| (split, self.splits.get(&split).copied().unwrap_or(uptime_ms))).collect_map();
+            splits.map(|split| (split, self.splits.get(&split).copied().unwrap_or(uptime_ms))).collect();
         if counters.backups > self.observations.back().map_or(0, |last| last.counters.backups) {
             self.last_backup_unix_s = Some(status.unix_s);
         }

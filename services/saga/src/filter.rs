@@ -3,7 +3,6 @@
 use crate::json::Json;
 use crate::keys::{ENDED, RUNNING};
 use crate::record::{Saga, Status};
-use quorate_types::SharedSort;
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -170,7 +169,7 @@ impl Summary {
     pub fn groups(&self) -> Vec<Group<'_>> {
         let mut groups: Vec<Group<'_>> =
             self.0.iter().map(|(kind, count)| Group { count: *count, kind }).collect();
-        groups.shared_sort_by_key(|group| Reverse(group.count));
+        groups.sort_by_key(|group| Reverse(group.count));
         groups
     }
 }

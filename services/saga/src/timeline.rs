@@ -2,7 +2,6 @@
 
 use crate::record::{Saga, Status};
 use crate::step::{StepRecord, StepState};
-use quorate_types::SharedSort;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -36,7 +35,7 @@ impl Saga {
             };
             events.push((ended_at_ms, text));
         }
-        events.shared_sort_by_key(|(at_ms, _)| *at_ms);
+        events.sort_by_key(|(at_ms, _)| *at_ms);
         let moment = |(at_ms, text): (u64, String)| Moment {
             after_ms: at_ms.saturating_sub(self.created_at_ms),
             text,

@@ -5,7 +5,6 @@ use quorate_command::connection::{ConnectionArgs, block_on};
 use quorate_command::failure::Failure;
 use quorate_command::output::print_columns;
 use quorate_driver::{AuditKind, AuditRecord};
-use quorate_types::SharedSort;
 
 /// Show who changed users, rights, members, keyspaces or settings, flushed, or was refused
 #[derive(clap::Args, Debug)]
@@ -45,7 +44,7 @@ impl Args {
                 && fits(&self.by, event.user.as_deref())
                 && fits(&self.keyspace, event.keyspace.as_deref())
         });
-        records.shared_sort_by(|left, right| left.time.cmp(&right.time));
+        records.sort_by(|left, right| left.time.cmp(&right.time));
         let records = records.split_off(records.len().saturating_sub(self.limit));
         if self.json {
             records.iter().for_each(|record| println!("{}", serde_json::json!(record)));

@@ -12,7 +12,7 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use quorate_client::Client;
 use quorate_idempotency::{IdempotencyLayer, Keys};
 use quorate_resilience::driver::Coalescer;
-use quorate_types::{Bytes, CollectMap, SharedSort};
+use quorate_types::Bytes;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
@@ -150,8 +150,7 @@ impl Table {
                 None => Arc::new(Route::new(config, upstream, client)?),
             });
         }
-        routes
-            .shared_sort_by_key(|route| (route.config.host.is_none(), std::cmp::Reverse(route.prefix.len())));
+        routes.sort_by_key(|route| (route.config.host.is_none(), std::cmp::Reverse(route.prefix.len())));
         let access_log = match &config.access_log {
             AccessLogConfig::Off => None,
             AccessLogConfig::Events => Some(AccessLog::Events),
@@ -161,7 +160,7 @@ impl Table {
             }
         };
         let access_log = access_log.map(Arc::new);
-        let health = health.collect_map();
+        let health: BTreeMap<_, _> = health.collect();
         let tunnel_timeout = Duration::from_secs(config.websocket_idle_s.get().into());
         Ok(Table { upstreams, health, store, routes, access_log, tunnel_timeout })
     }

@@ -4,8 +4,8 @@ use super::run::record_len_bytes;
 use super::stack::Stack;
 use super::{FileSet, MergeGoal, Record, Records, SortedFile};
 use crate::{Batch, Bounds, Direction, TableError, TableId, is_empty};
+use quorate_types::Bytes;
 use quorate_types::codec::Reader;
-use quorate_types::{Bytes, CollectMap};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -121,7 +121,7 @@ impl MemoryFiles {
     /// Reads the list of files and all rows again, as after a restart.
     pub(crate) fn recover(&mut self) -> Batch {
         let files: BTreeMap<u64, MemoryFile> =
-            self.set.files().map(|file| (file.number, file.clone())).collect_map();
+            self.set.files().map(|file| (file.number, file.clone())).collect();
         let mut list = Vec::new();
         self.set.encode(&mut list);
         let file = &mut |number| files.get(&number).cloned();

@@ -25,8 +25,8 @@ mod stack;
 pub(crate) use memory::MemoryFiles;
 
 use crate::{Bounds, Direction, Rows, TableError, TableId};
+use quorate_types::Bytes;
 use quorate_types::codec::{DecodeError, Reader, Write};
-use quorate_types::{Bytes, CollectMap};
 use stack::Stack;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -215,6 +215,6 @@ impl<F: SortedFile> FileSet<F> {
         file: &mut dyn FnMut(u64) -> Option<F>,
     ) -> Result<Self, DecodeError> {
         let tables = input.list(|input| Ok((TableId(input.u8()?), Stack::decode(input, file)?)))?;
-        Ok(FileSet { tables: tables.into_iter().collect_map(), file_len_bytes, steps: 0 })
+        Ok(FileSet { tables: tables.into_iter().collect(), file_len_bytes, steps: 0 })
     }
 }

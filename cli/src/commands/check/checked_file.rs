@@ -9,7 +9,6 @@ use quorate_check::level::Level;
 use quorate_check::subject::Subject;
 use quorate_check::verdict::{Refutation, Report, Verdict, VerdictKind, Violation, Witness};
 use quorate_command::output::counted;
-use quorate_types::SharedSort;
 use serde_json::{Value, json};
 use std::fmt::{self, Write as _};
 use std::time::Duration;
@@ -70,7 +69,7 @@ impl CheckedFile {
         writeln!(out, "{}: {}; checked as {} ({})", self.name, counts, self.subject.name(), self.chosen)?;
         writeln!(out)?;
         let mut levels: Vec<&(Level, Verdict)> = self.report.levels.iter().collect();
-        levels.shared_sort_by_key(|(level, _)| *level != self.demanded);
+        levels.sort_by_key(|(level, _)| *level != self.demanded);
         for (level, verdict) in levels {
             let line = format!("  {level:<36}{:<10}{}", verdict.kind(), remark(verdict));
             writeln!(out, "{}", line.trim_end())?;
@@ -168,7 +167,7 @@ impl CheckedFile {
             },
             _ => self.demanded,
         };
-        explained.shared_sort_by_key(|(levels, _)| !levels.contains(&cause));
+        explained.sort_by_key(|(levels, _)| !levels.contains(&cause));
         explained
     }
 

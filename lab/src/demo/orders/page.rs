@@ -5,7 +5,6 @@ use crate::svg::Svg;
 use quorate_command::output::grouped;
 use quorate_page::escape_html;
 use quorate_saga::{Saga, Status};
-use quorate_types::SharedSort;
 use std::cmp::Reverse;
 use std::fmt::Write;
 
@@ -48,7 +47,7 @@ pub(super) fn page(ended: &Ended) -> String {
         }
     }
     page += "<h2>All orders, the slowest first</h2>\n";
-    sagas.shared_sort_by_key(|saga| Reverse(took_ms(saga)));
+    sagas.sort_by_key(|saga| Reverse(took_ms(saga)));
     sagas.into_iter().for_each(|saga| add_order(&mut page, saga));
     page
 }

@@ -27,7 +27,7 @@ use quorate_kv::{
     TxnRequest, View,
 };
 use quorate_node::RefusalCause;
-use quorate_types::{Bytes, LeaseId, LogIndex, Revision, SharedSort};
+use quorate_types::{Bytes, LeaseId, LogIndex, Revision};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -144,7 +144,7 @@ pub fn all(view: &View) -> Result<BTreeMap<Bytes, Vec<KeyValue>>, ReadError> {
             }
         }
     }
-    queues.values_mut().for_each(|clients| clients.shared_sort_by_key(|client| client.create_revision));
+    queues.values_mut().for_each(|clients| clients.sort_by_key(|client| client.create_revision));
     Ok(queues)
 }
 

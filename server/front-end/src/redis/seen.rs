@@ -10,7 +10,7 @@ use quorate_driver::{
     Handle, Keyspace, RedisOptions, RequestFailure, SeenUpdates, SessionPosition, ShardPositions,
 };
 use quorate_node::declaration::Level;
-use quorate_types::{CollectMap, GroupId, LogIndex};
+use quorate_types::{GroupId, LogIndex};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Keyspaces are identified by their positions in the list of the store.
@@ -51,8 +51,7 @@ impl SeenKeyspaces {
             moved(position).into_iter().for_each(|position| self.positions[position] = seen);
         }
         let updates = std::mem::take(&mut self.updates).into_iter();
-        self.updates =
-            updates.filter_map(|(position, updates)| Some((moved(position)?, updates))).collect_map();
+        self.updates = updates.filter_map(|(position, updates)| Some((moved(position)?, updates))).collect();
         let shards = std::mem::replace(&mut self.shards, vec![ShardPositions::default(); now.len()]);
         for (position, seen) in shards.into_iter().enumerate() {
             if let Some(position) = moved(position) {

@@ -2,7 +2,7 @@
 
 use quorate_driver::{Handle, Sample};
 use quorate_health::Health;
-use quorate_types::{CollectMap, NodeId};
+use quorate_types::NodeId;
 use std::collections::BTreeMap;
 
 pub(crate) struct Info {
@@ -26,7 +26,7 @@ impl Info {
     /// The information about the last `window_s` seconds, for the nodes and keyspaces of `health`.
     pub fn of(node: &Handle, health: &Health, window_s: u64) -> Info {
         let ids: BTreeMap<_, _> =
-            node.members().iter().map(|member| (member.id.to_string(), member.id)).collect_map();
+            node.members().iter().map(|member| (member.id.to_string(), member.id)).collect();
         let members = health
             .nodes
             .iter()

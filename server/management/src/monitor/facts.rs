@@ -20,7 +20,7 @@ use quorate_membership::{ClusterMetadata, Task, Withheld};
 use quorate_node::RefusalCause;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
 use quorate_redis_server::{AccountUsage, Store};
-use quorate_types::{Lock, SharedSort};
+use quorate_types::Lock;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -255,7 +255,7 @@ fn of_members(
         }
     };
     let mut all: Vec<MemberStatus> = members.into_iter().map(of_member).collect();
-    all.shared_sort_by(|left, right| left.name.cmp(&right.name));
+    all.sort_by(|left, right| left.name.cmp(&right.name));
     all
 }
 
@@ -275,7 +275,7 @@ fn memory(server: &Server) -> MemoryStatus {
     // Otherwise, only requests measure it.
     limit.poll(std::time::Instant::now(), || server.redis.usage());
     let mut accounts = limit.accounts().usage();
-    accounts.shared_sort_by_key(|account| std::cmp::Reverse(account.held_bytes));
+    accounts.sort_by_key(|account| std::cmp::Reverse(account.held_bytes));
     let user = |account: &AccountUsage| UserUsage {
         name: account.user.clone(),
         connections: account.connections as u64,

@@ -13,7 +13,6 @@ use crate::state::ConnectionState;
 use bytes::Bytes;
 use quorate_redis_data::{SLOTS, slot};
 use quorate_resp::Reply;
-use quorate_types::SharedSort;
 use std::ops::RangeInclusive;
 
 /// The reply if redirects are disabled.
@@ -64,7 +63,7 @@ fn serving<'a>(info: &'a Info, shard: &ShardInfo) -> Vec<&'a Node> {
     let has_leader = nodes.iter().any(|node| shard.leader == Some(node.id));
     let is_first = |node: &Node| if has_leader { shard.leader == Some(node.id) } else { node.is_me };
     nodes.retain(|node| is_first(node) || shard.is_on(node));
-    nodes.shared_sort_by_key(|node| (!is_first(node), node.id));
+    nodes.sort_by_key(|node| (!is_first(node), node.id));
     nodes
 }
 

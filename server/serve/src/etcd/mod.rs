@@ -12,7 +12,6 @@ use crate::node;
 use clap::{Args as _, FromArgMatches};
 use flags::{Effect, FLAGS};
 use quorate_command::failure::Failure;
-use quorate_types::CollectMap;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -32,7 +31,7 @@ impl Args {
     pub fn run(self) -> Result<(), Failure> {
         let environment: BTreeMap<String, String> = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-            .collect_map();
+            .collect();
         let translated = translate::translate(&self.flags, &environment, read).map_err(Failure::Usage)?;
         if translated.wants_version {
             println!("{}", version());

@@ -8,7 +8,6 @@ use super::named;
 use crate::kafka::{Brokers, PARTITIONS_EVERY};
 use crate::schedule::{Event, Outcome};
 use quorate_tls::TlsOptions;
-use quorate_types::CollectMap;
 use rskafka::chrono::DateTime;
 use rskafka::client::Client;
 use rskafka::client::error::{Error, ProtocolError};
@@ -144,7 +143,7 @@ fn is_rejection(error: &ProtocolError) -> bool {
 
 fn record(event: &Event) -> Record {
     let mut headers: BTreeMap<String, Vec<u8>> =
-        event.headers.iter().map(|(name, value)| (name.clone(), value.clone().into_bytes())).collect_map();
+        event.headers.iter().map(|(name, value)| (name.clone(), value.clone().into_bytes())).collect();
     headers.insert("id".to_owned(), event.id.clone().into_bytes());
     headers.insert("type".to_owned(), event.kind.clone().into_bytes());
     if let Some(trace) = &event.traceparent {

@@ -6,7 +6,6 @@
 
 use quorate_http::{HttpClient, Signer};
 use quorate_tls::{Identity, TlsOptions};
-use quorate_types::SharedSort;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -212,7 +211,7 @@ fn parse(text: &str, dir: &Path) -> Result<Vec<Table>, String> {
             tables.push(Table { host: host.parse()?, keyspace, definitions, credentials });
         }
     }
-    tables.shared_sort_by_key(|table| {
+    tables.sort_by_key(|table| {
         (
             table.host.host.is_none(),
             table.host.port.is_none(),

@@ -20,7 +20,7 @@ use crate::state::{Changed, MergedState, register_bytes};
 use crate::value::Value;
 use quorate_redis_data::{Change, Dataset, Effect, HashSeed, UnixMs};
 use quorate_table::{Batch, Direction, Read, TableError};
-use quorate_types::{Bytes, CollectMap, StateHash, VersionVector, bug};
+use quorate_types::{Bytes, StateHash, VersionVector, bug};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
@@ -454,7 +454,7 @@ impl Registers {
                 .entries(database, UnixMs(i64::MIN))
                 .flat_map(move |held| show::registers(database, held))
         });
-        let mut released: BTreeMap<RegisterId, Value> = shown.collect_map();
+        let mut released: BTreeMap<RegisterId, Value> = shown.collect();
         let mut hash = StateHash::default();
         for (id, value) in self.state.visible() {
             hash.add_item(&codec::visible(&id, &value));

@@ -11,7 +11,7 @@ use crate::rights::needs;
 use crate::row;
 use crate::staged_rows::StagedRows;
 use crate::state::ReadError;
-use quorate_types::{Bytes, SharedSort};
+use quorate_types::Bytes;
 use std::collections::BTreeSet;
 
 /// The users and roles at the start of the new store.
@@ -278,7 +278,7 @@ impl AuthChange<'_> {
             if name.is_empty() || self.auth.role(&name).is_some() {
                 return None;
             }
-            permissions.shared_sort_by(|a, b| a.id().cmp(&b.id()));
+            permissions.sort_by(|a, b| a.id().cmp(&b.id()));
             permissions.dedup_by(|a, b| a.id() == b.id());
             self.set_role(&name, Some(Role { permissions }));
         }

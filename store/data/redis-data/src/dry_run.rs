@@ -21,8 +21,7 @@ use crate::value::{Receipt, Stream, Value};
 use crate::wall_clock::FrozenClock;
 use bytes::Bytes;
 use quorate_resp::Reply;
-use quorate_types::CollectMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Creates a key that remains for `left_ms`, or forever if this is negative.
 fn restore(database: u16, key: Bytes, dumped: Bytes, left_ms: i64) -> Command {
@@ -164,8 +163,8 @@ impl Dataset {
         self.begin_entry();
         let published = self.published().count();
         let keys = known_keys(input);
-        let expiries =
-            keys.copied.iter().filter_map(|key| Some((key.clone(), self.expiry(key)?))).collect_map();
+        let expiries: BTreeMap<_, _> =
+            keys.copied.iter().filter_map(|key| Some((key.clone(), self.expiry(key)?))).collect();
 
         *self.scope_mut().dry_run() = Some(Box::new(keys));
         let evaluated = self.evaluate_short(now, input.seed, &of(&input.commands), len_max_bytes);

@@ -8,7 +8,7 @@ use crate::lua::{Host, Libraries, Ran, ScriptArguments, Scripts, Supervisor};
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_resp::Reply;
-use quorate_types::{SharedSort, StateHash};
+use quorate_types::StateHash;
 use std::sync::Arc;
 
 #[derive(Clone, Default, Debug)]
@@ -65,6 +65,6 @@ pub(crate) fn codes(database: &Database) -> Vec<Bytes> {
             codes.push((entry.name, text.to_bytes()));
         }
     }
-    codes.shared_sort_by_key(|(name, _)| *name);
+    codes.sort_by_key(|(name, _)| *name);
     codes.into_iter().map(|(_, code)| code).collect()
 }

@@ -22,7 +22,7 @@ use crate::spec::{Group, Keys, Run};
 use crate::value::{StreamId, Value};
 use bytes::Bytes;
 use quorate_resp::Reply;
-use quorate_types::{CollectMap, Rng};
+use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// After this much work for waiting clients, each one is served only if the node has memory.
@@ -326,7 +326,7 @@ impl Waiting {
         };
         let waiting =
             |queue_key: QueueKey| self.by_queue[&queue_key].iter().map(move |at| (*at, queue_key.1.clone()));
-        let arrivals: BTreeMap<u64, Bytes> = queues.filter(is_ended).flat_map(waiting).collect_map();
+        let arrivals: BTreeMap<u64, Bytes> = queues.filter(is_ended).flat_map(waiting).collect();
         let end = |(arrival, key)| {
             let Waiter { client, command } = &self.waiters[&arrival];
             // The command finds the reason itself.

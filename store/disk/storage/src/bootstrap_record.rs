@@ -5,7 +5,7 @@
 //! members of a cluster record the IDs of one another's directories before any of them votes. If a member comes back
 //! with another directory, the others recognize that.
 
-use quorate_types::{CollectMap, DirectoryId, NodeId, layout};
+use quorate_types::{DirectoryId, NodeId, layout};
 use std::collections::BTreeMap;
 
 /// The default is for members that joined later or started alone.
@@ -22,7 +22,7 @@ impl BootstrapRecord {
     /// A record for a new directory of an initial member, which waits for `others`. Without others, it does not wait.
     #[must_use]
     pub fn new(directory: DirectoryId, others: impl IntoIterator<Item = NodeId>) -> Self {
-        let members: BTreeMap<_, _> = others.into_iter().map(|id| (id, DirectoryId(0))).collect_map();
+        let members: BTreeMap<_, _> = others.into_iter().map(|id| (id, DirectoryId(0))).collect();
         if members.is_empty() {
             return BootstrapRecord::default();
         }

@@ -13,7 +13,7 @@ use crate::writer::ShardWriter;
 use quorate_membership::{CatalogEntry, ClusterMetadata, KeyspaceState};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
-use quorate_types::{GroupId, Rng, SharedSort, Term};
+use quorate_types::{GroupId, Rng, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -299,7 +299,7 @@ impl Archiver {
     fn store_logs(&mut self, out: &mut Vec<Effect>) {
         let room = SEGMENTS_MAX.saturating_sub(self.running(|purpose| matches!(purpose, Purpose::Log(..))));
         let mut writers: Vec<_> = self.writers.iter_mut().collect();
-        writers.shared_sort_by_key(|(_, writer)| {
+        writers.sort_by_key(|(_, writer)| {
             (!writer.has_segment(), writer.history().spans.last().map(|span| span.until_ms))
         });
         let jobs = writers.into_iter().filter_map(|(group, writer)| {

@@ -7,7 +7,7 @@ use crate::history::{History, Snapshot, Span, Window};
 use crate::source::ReadError;
 use quorate_node::Split;
 use quorate_node::declaration::Keyspace;
-use quorate_types::{CollectMap, GroupId, ShardSet, layout};
+use quorate_types::{GroupId, ShardSet, layout};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -55,7 +55,7 @@ impl Manifest {
         let histories = self.shards.range(id..).take_while(|(group, _)| group.keyspace() == id);
         let splits = histories.flat_map(|(_, history)| history.splits.values());
         let first = ShardSet::even(count).iter().map(|shard| (id.shard(shard), None));
-        first.chain(splits.map(|split| (id.shard(split.child), Some(*split)))).collect_map()
+        first.chain(splits.map(|split| (id.shard(split.child), Some(*split)))).collect()
     }
 
     /// False for the first state of a shard, unless the history of its parent leads there.

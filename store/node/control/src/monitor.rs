@@ -16,7 +16,7 @@ use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::links::{Connection, Distances, LinkMonitor, Report};
 use quorate_node::{Input, PeerMessage, WallClocks};
 use quorate_redis_data::UnixMs;
-use quorate_types::{CollectMap, NodeId, Time};
+use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -296,7 +296,7 @@ impl Monitor {
             phi_thousandths: self.detector.phi_thousandths(now, id),
             silence: self.detector.silence(now, id),
         };
-        self.others().map(|id| (id, health(id))).collect_map()
+        self.others().map(|id| (id, health(id))).collect()
     }
 
     /// As [`WallClocks::common`].

@@ -8,7 +8,7 @@
 //! **Invariant:** a line reaches the operating system before the client gets its response, or it is counted in the
 //! field `lost` of the next one. The log has no field for values or passwords.
 
-use quorate_types::{Lock, SharedSort};
+use quorate_types::Lock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -202,7 +202,7 @@ impl AuditLog {
         let mut paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
         // The older file of each pair comes first.
-        paths.shared_sort_by(Ord::cmp);
+        paths.sort_by(Ord::cmp);
         let tail_len_bytes = (TAILS_LEN_BYTES / paths.len().max(8) as u64).max(TAIL_LEN_MIN_BYTES);
         for path in paths {
             let mut file = match File::open(path) {
@@ -216,7 +216,7 @@ impl AuditLog {
             let lines = tail.split(|byte| *byte == b'\n');
             records.extend(lines.filter_map(|line| serde_json::from_slice::<AuditRecord>(line).ok()));
         }
-        records.shared_sort_by(|left, right| left.time.cmp(&right.time));
+        records.sort_by(|left, right| left.time.cmp(&right.time));
         Ok(records)
     }
 }

@@ -12,7 +12,7 @@
 use crate::config::NodeConfig;
 use quorate_node::declaration::Keyspace;
 use quorate_node::{EntryId, EntryRecorder, EntrySummary};
-use quorate_types::{CollectMap, GroupId, Lock, NodeId};
+use quorate_types::{GroupId, Lock, NodeId};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::fs::File;
@@ -84,7 +84,7 @@ impl CrashFile {
         let mut lines = text.lines().map(|line| line.trim_start_matches('\0'));
         let started_s = lines.next().and_then(|line| line.trim().parse::<u64>().ok());
         let suspects = lines.filter_map(Suspect::parse).filter(|suspect| !avoided.contains(&suspect.id));
-        let suspects: BTreeMap<_, _> = suspects.map(|suspect| (suspect.id.group(), suspect)).collect_map();
+        let suspects: BTreeMap<_, _> = suspects.map(|suspect| (suspect.id.group(), suspect)).collect();
         let is_recent = started_s.is_some_and(|started_s| started_s.abs_diff(now_s) < LOOP_TIME_S);
         let keeps_crashing = is_recent || !suspects.is_empty();
         let shards = suspects.into_iter().zip(1..).map(|((group, suspect), number)| {
@@ -99,7 +99,7 @@ impl CrashFile {
             now_s,
             has_crashed: content.is_some(),
             keeps_crashing,
-            names: config.members.iter().map(|member| (member.id, member.name.clone())).collect_map(),
+            names: config.members.iter().map(|member| (member.id, member.name.clone())).collect(),
             shards: Mutex::new(shards.collect()),
         }
     }

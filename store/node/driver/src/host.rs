@@ -22,7 +22,7 @@ use quorate_node::{CrashRecovery, Machine, MachineInput, Shard};
 use quorate_recovery::{CatalogFollower, CatalogUpdate, OpenError, OpenedGroup, OpenedReplica};
 use quorate_redis_data::STEPS_MAX;
 use quorate_router::Routing;
-use quorate_types::{CollectMap, GroupId, Lock, Rng, Time};
+use quorate_types::{GroupId, Lock, Rng, Time};
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -247,7 +247,7 @@ fn declare(hosted: &Hosted, keyspace: Keyspace, now: Time, done: &Done) {
 /// Replaces the keyspaces that begin to serve or have another name. Returns those that must be retired.
 fn rename(registry: &mut Registry) -> Vec<Arc<Hosted>> {
     let serving: BTreeMap<GroupId, &Keyspace> =
-        registry.declarations.iter().map(|keyspace| (keyspace.id, keyspace)).collect_map();
+        registry.declarations.iter().map(|keyspace| (keyspace.id, keyspace)).collect();
     let mut retired = Vec::new();
     for (id, hosted) in &mut registry.keyspaces {
         match serving.get(id) {

@@ -5,7 +5,7 @@ use crate::inbox::Event;
 use crate::monitoring::{Message, STATUS_LIFETIME, StatusSource};
 use quorate_node::PeerMessage;
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_types::{Bytes, CollectMap, Lock, NodeId, Time};
+use quorate_types::{Bytes, Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ impl Handle {
     pub fn member_shutdowns(&self) -> BTreeMap<NodeId, Duration> {
         let now = self.inner.clock.now();
         let state = self.inner.shared.monitoring.state.hold();
-        state.shutdowns.iter().map(|(id, shutdown)| (*id, now.since(shutdown.at))).collect_map()
+        state.shutdowns.iter().map(|(id, shutdown)| (*id, now.since(shutdown.at))).collect()
     }
 
     pub(crate) fn responding_members(&self) -> BTreeSet<NodeId> {

@@ -6,7 +6,7 @@ use crate::config::NodeConfig;
 use quorate_membership::{ClusterMetadata, GroupNeeds, KnownMembers, Member};
 use quorate_recovery::PeerRuns;
 use quorate_storage::{History, Run};
-use quorate_types::{ClusterId, CollectMap, Lock, NodeId};
+use quorate_types::{ClusterId, Lock, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -97,7 +97,7 @@ impl PeerDirectory {
     pub fn new(me: NodeId, members: &[Member], is_new: bool) -> Self {
         let state = Peers {
             known: KnownMembers::new(me, members.to_vec(), is_new),
-            configured: members.iter().map(|member| (member.id, member.clone())).collect_map(),
+            configured: members.iter().map(|member| (member.id, member.clone())).collect(),
             join: Vec::new(),
             introduced: BTreeMap::new(),
             connected: BTreeSet::new(),
@@ -206,7 +206,7 @@ impl PeerDirectory {
             addresses.extend(more);
             (id, addresses)
         });
-        addresses.filter(|(_, addresses)| !addresses.is_empty()).collect_map()
+        addresses.filter(|(_, addresses)| !addresses.is_empty()).collect()
     }
 
     /// The addresses of `id` in the list and in the start options.

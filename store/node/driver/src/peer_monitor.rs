@@ -4,7 +4,7 @@ use crate::meters::Traffic;
 use quorate_control::monitor::{Monitor, Options, Protocols};
 use quorate_membership::failure_detector::PhiThreshold;
 use quorate_node::links::Connection;
-use quorate_types::{CollectMap, Lock, NodeId, Time};
+use quorate_types::{Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -65,6 +65,6 @@ impl PeerMonitor {
             };
             (id, Connection { is_open: !closed.contains(&id), round_trip })
         };
-        peers.map(connection).collect_map()
+        peers.map(connection).collect()
     }
 }

@@ -15,7 +15,7 @@ use quorate_membership::ClusterVersion;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::links::{Connection, Detours, Report, Route};
 use quorate_node::{Input, PeerMessage, Priority};
-use quorate_types::{Bytes, CollectMap, GroupId, Lock, NodeId, Time};
+use quorate_types::{Bytes, GroupId, Lock, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::{Arc, Mutex};
@@ -187,7 +187,8 @@ impl Peers {
         for (next, envelope) in self.detours.set_routes(now, self.bootstrap_id, &routes) {
             self.send_directly(next, DEFAULT_GROUP, &envelope);
         }
-        let senders = self.links.iter().map(|(to, [urgent, _])| (*to, urgent.sender().clone())).collect_map();
+        let senders: BTreeMap<_, _> =
+            self.links.iter().map(|(to, [urgent, _])| (*to, urgent.sender().clone())).collect();
         let mut detours = Detours::new(node.me);
         detours.set_routes(now, self.bootstrap_id, &routes);
         *self.senders.0.hold() = Some(Arc::new(UrgentConnections { senders, detours }));

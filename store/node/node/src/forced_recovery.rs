@@ -14,7 +14,7 @@
 use crate::declaration::DEFAULT_GROUP;
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
 use quorate_membership::{ClusterMetadata, MemberCommand};
-use quorate_types::{CollectMap, GroupId, LogIndex, NodeId, Term, bug, layout};
+use quorate_types::{GroupId, LogIndex, NodeId, Term, bug, layout};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// More entries than the lost nodes can have written without any survivor. Other shards, backups and clients may know
@@ -176,7 +176,7 @@ impl Recovery {
             && reports.values().flat_map(BTreeMap::values).all(|report| report.rejected == lost.len());
         bug!(RECOVERED_BEFORE_FENCE, is_fenced = true);
         Plan {
-            shards: gone.map(|(group, _)| (*group, Verdict::NoCopy)).collect_map(),
+            shards: gone.map(|(group, _)| (*group, Verdict::NoCopy)).collect(),
             is_fenced,
             // Before the initial members are logged, it would only take their room in the log.
             command: (*lost != list.lost && !list.present.is_empty()).then_some(command),

@@ -12,7 +12,6 @@
 
 use crate::declaration::{DEFAULT_WRITE_QUORUM, Data, Declarations, Durability, Keyspace, Level};
 use quorate_redis_data::EvictionPolicy;
-use quorate_types::SharedSort;
 use serde::Serialize;
 use std::fmt::Write;
 
@@ -443,7 +442,7 @@ fn write_rows(out: &mut String, rows: &[Row]) {
             headings.push(heading);
         }
     }
-    headings.shared_sort_by_key(|heading| heading == REFUSED);
+    headings.sort_by_key(|heading| heading == REFUSED);
     for heading in headings {
         let _ = writeln!(out, "  {heading}");
         for (names, guarantee) in lines.iter().filter(|(_, guarantee)| in_partition(guarantee) == heading) {

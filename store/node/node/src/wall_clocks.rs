@@ -15,7 +15,7 @@
 
 use quorate_membership::ClusterMetadata;
 use quorate_redis_data::UnixMs;
-use quorate_types::{CollectMap, NodeId, Time, bug};
+use quorate_types::{NodeId, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ impl WallClocks {
             self.waits_since = None;
         }
         let others = list.present.keys().copied().filter(|id| *id != self.me);
-        self.others = others.map(|id| (id, self.others.get(&id).copied().flatten())).collect_map();
+        self.others = others.map(|id| (id, self.others.get(&id).copied().flatten())).collect();
     }
 
     /// The other members.
@@ -158,7 +158,7 @@ impl WallClocks {
     pub fn ahead_ms(&self) -> BTreeMap<NodeId, i64> {
         let common_ms = self.common_epoch_ms();
         let known = self.others.iter().filter_map(|(id, reading)| Some((*id, reading.as_ref()?.epoch_ms)));
-        let mut all: BTreeMap<NodeId, i64> = known.collect_map();
+        let mut all: BTreeMap<NodeId, i64> = known.collect();
         if !all.is_empty() {
             all.insert(self.me, self.own_epoch_ms);
         }

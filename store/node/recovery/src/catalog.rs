@@ -15,7 +15,7 @@ use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, Durability, Keyspace};
 use quorate_storage::{DataDirError, Disk, DiskError, Gaps};
 use quorate_table::Persist;
-use quorate_types::{CollectMap, GroupId, LogIndex, Time, bug};
+use quorate_types::{GroupId, LogIndex, Time, bug};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -163,7 +163,7 @@ impl CatalogFollower {
             default_tables.persist().map_err(failed)?;
         }
         let mut before: BTreeMap<GroupId, &Keyspace> =
-            self.declarations.hosted().map(|was| (was.id, was)).collect_map();
+            self.declarations.hosted().map(|was| (was.id, was)).collect();
         let mut shards = Shards::default();
         let mut altered = Vec::new();
         for keyspace in declarations.hosted() {

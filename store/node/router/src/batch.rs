@@ -13,7 +13,7 @@ use crate::remainder::Remainder;
 use crate::shard_map::ShardMap;
 use crate::transaction::Transaction;
 use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse};
-use quorate_types::{CollectMap, RequestFailure, bug};
+use quorate_types::{RequestFailure, bug};
 use std::collections::{BTreeMap, VecDeque};
 use std::task::{Poll, ready};
 
@@ -56,7 +56,7 @@ impl Batch {
         };
         Batch {
             fan_out,
-            queues: split.into_iter().map(queue).collect_map(),
+            queues: split.into_iter().map(queue).collect(),
             shards: context.shards(),
             continued: None,
         }

@@ -14,7 +14,8 @@ use crate::plan;
 use crate::transaction::Transaction;
 use quorate_redis_data::{Command, Refusal, ShardRequest, ShardResponse, Watched};
 use quorate_resp::Reply;
-use quorate_types::{CollectMap, RequestFailure, ShardSet};
+use quorate_types::{RequestFailure, ShardSet};
+use std::collections::BTreeMap;
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -157,7 +158,7 @@ impl Blocking {
     /// consumers do not conflict.
     fn choose(&self, context: &mut Context<'_>, responses: Vec<ShardResponse>) -> BlockingRound {
         let versions = responses.into_iter().flat_map(plan::watched);
-        let mut versions = versions.map(|version| (version.key.clone(), version)).collect_map();
+        let mut versions: BTreeMap<_, _> = versions.map(|version| (version.key.clone(), version)).collect();
         let mut empty = Vec::new();
         for watched in self.command.keys().filter_map(|key| versions.remove(key)) {
             if watched.version.is_there {

@@ -10,7 +10,7 @@ use crate::remainder::Remainder;
 use crate::shard_map::ShardMap;
 use quorate_redis_data::{CURSOR_BUCKET_SHIFT, Command, SESSION_LOST, scan_cursor};
 use quorate_resp::{Reply, parse_integer};
-use quorate_types::{Bytes, CollectMap, RequestFailure, Rng, ShardSet, bug};
+use quorate_types::{Bytes, RequestFailure, Rng, ShardSet, bug};
 use std::collections::BTreeMap;
 
 /// The default of the `COUNT` option of `SCAN`.
@@ -218,7 +218,7 @@ impl FanOut {
     /// If one is missing.
     pub fn merge(&mut self, outcomes: impl IntoIterator<Item = (usize, Vec<Outcome>)>) -> Vec<Outcome> {
         let mut outcomes: BTreeMap<usize, _> =
-            outcomes.into_iter().map(|(shard, outcomes)| (shard, outcomes.into_iter())).collect_map();
+            outcomes.into_iter().map(|(shard, outcomes)| (shard, outcomes.into_iter())).collect();
         let mut next = |shard: usize| {
             outcomes.get_mut(&shard).and_then(Iterator::next).expect("each one has an outcome")
         };

@@ -33,7 +33,7 @@ use quorate_redis_data::{
     ShardResponse, WHOLE_VALUES_MAX_BYTES, Watched, too_large,
 };
 use quorate_resp::Reply;
-use quorate_types::{Bytes, CollectMap, RequestFailure, Time, bug};
+use quorate_types::{Bytes, RequestFailure, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 
@@ -248,7 +248,7 @@ impl Optimistic {
 
     fn read(&mut self, context: &mut Context<'_>) -> Result<OptimisticRound, Stop> {
         let versions: BTreeMap<(u16, &Bytes), &Watched> =
-            self.versions.iter().map(|version| ((version.database, &version.key), version)).collect_map();
+            self.versions.iter().map(|version| ((version.database, &version.key), version)).collect();
         let mut is_unchanged = self
             .watched
             .iter()

@@ -14,7 +14,7 @@ use crate::plan;
 use crate::transaction::Transaction;
 use quorate_redis_data::{Command, Spread, Watched};
 use quorate_resp::Reply;
-use quorate_types::{Bytes, CollectMap};
+use quorate_types::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::{Poll, ready};
 
@@ -75,7 +75,7 @@ impl Strict {
                 let replies = all_replies(ready!(queries.advance(context)), true)?;
                 let spread =
                     |(name, reply): (&Name, Reply)| Some((name.clone(), Spread::of(&reply, &name.1)?));
-                let spreads = names.iter().zip(replies).filter_map(spread).collect_map();
+                let spreads: BTreeMap<_, _> = names.iter().zip(replies).filter_map(spread).collect();
                 match self.begin_commit(context, &spreads) {
                     Ok(state) => self.state = state,
                     Err(refusal) => return Poll::Ready(Ok(refusal)),

@@ -48,7 +48,7 @@ use acknowledgments::{MAX_LAG_TIMEOUTS, Peer, RecentWrites, StableUpdates};
 use delivery::CausalLog;
 use fetch::Fetcher;
 use membership::{Arrival, has_data};
-use quorate_types::{CollectMap, Dot, LogIndex, NodeId, ReplicaId, Rng, Time, VersionVector, bug};
+use quorate_types::{Dot, LogIndex, NodeId, ReplicaId, Rng, Time, VersionVector, bug};
 use reads::Reads;
 use std::collections::BTreeMap;
 
@@ -117,7 +117,7 @@ impl Leaderless {
         }
         let others = replicas.nodes().filter(|other| *other != node);
         Leaderless {
-            peers: others.map(|other| (other, Peer::new(now))).collect_map(),
+            peers: others.map(|other| (other, Peer::new(now))).collect(),
             replicated: log.version().get(replica).unwrap_or(0),
             last_request: RequestId(first_request(seed)),
             recent_writes: RecentWrites::default(),

@@ -11,7 +11,7 @@
 use crate::even_placement::Candidate;
 use crate::list::ClusterMetadata;
 use crate::usage::Usage;
-use quorate_types::{GroupId, NodeId, SharedSort};
+use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The size of an average member of weight 1. Also its load, or a minimum for each role if this is more.
@@ -93,7 +93,7 @@ impl ClusterMetadata {
         let mut givers = alive.clone();
         let mut moves = 0;
         while moves < MOVES_MAX {
-            givers.shared_sort_by_key(|node| holders[node].total.iter().sum::<i128>() / holders[node].weight);
+            givers.sort_by_key(|node| holders[node].total.iter().sum::<i128>() / holders[node].weight);
             let Some(&from) = givers.last() else { return };
             let mut best = None;
             for (at, cost) in costs.iter().filter(|(at, _)| placed[*at].1.contains(&from)) {

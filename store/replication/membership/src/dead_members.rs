@@ -5,7 +5,7 @@
 
 use crate::even_placement::{Candidate, Shard};
 use crate::list::ClusterMetadata;
-use quorate_types::{GroupId, NodeId, SharedSort, bug};
+use quorate_types::{GroupId, NodeId, bug};
 use std::collections::BTreeSet;
 
 impl ClusterMetadata {
@@ -47,7 +47,7 @@ impl ClusterMetadata {
         };
         // If one of them must stay, it is the one that has the data.
         let mut dead: Vec<NodeId> = self.dead.iter().copied().collect();
-        dead.shared_sort_by_key(|id| shards.iter().filter(|shard| shard.nodes.contains(id)).count());
+        dead.sort_by_key(|id| shards.iter().filter(|shard| shard.nodes.contains(id)).count());
         let mut kept = candidates.to_vec();
         for id in dead {
             let others: Vec<Candidate> = kept.iter().filter(|other| other.node != id).cloned().collect();

@@ -10,7 +10,7 @@
 //! **Invariant:** all members calculate the same result. So a change of these rules needs a new
 //! [`ClusterVersion`](crate::ClusterVersion). Without a change of the members, nothing moves.
 
-use quorate_types::{CollectMap, GroupId, NodeId, SharedSort};
+use quorate_types::{GroupId, NodeId};
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,8 +76,8 @@ pub(crate) fn place_evenly(
     can_hold: &dyn Fn(GroupId, NodeId) -> bool,
 ) {
     let candidates: BTreeMap<NodeId, &Candidate> =
-        candidates.iter().map(|candidate| (candidate.node, candidate)).collect_map();
-    let loads = candidates.keys().map(|node| (*node, 0)).collect_map();
+        candidates.iter().map(|candidate| (candidate.node, candidate)).collect();
+    let loads: BTreeMap<_, _> = candidates.keys().map(|node| (*node, 0)).collect();
     let keyspace = shards.first().map_or(0, |shard| keyspace(shard.group));
     let mut region_sizes = BTreeMap::new();
     for candidate in candidates.values().copied() {
@@ -105,7 +105,7 @@ impl Shares<'_> {
     /// All members, the one with the most capacity for another shard first.
     fn emptiest_first(&self) -> Vec<NodeId> {
         let mut nodes: Vec<NodeId> = self.candidates.keys().copied().collect();
-        nodes.shared_sort_by(|a, b| {
+        nodes.sort_by(|a, b| {
             let full_a = self.utilization(*a, true);
             let full_b = self.utilization(*b, true);
             let order = (full_a.shards * full_b.weight).cmp(&(full_b.shards * full_a.weight));

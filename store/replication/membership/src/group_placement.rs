@@ -7,7 +7,7 @@ use crate::balance::{Movable, Role};
 use crate::even_placement::Candidate;
 use crate::list::{ClusterMetadata, GroupPlacement, InitialVoters};
 use crate::member::Member;
-use quorate_types::{CollectMap, GroupId, NodeId};
+use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl ClusterMetadata {
@@ -101,9 +101,9 @@ impl ClusterMetadata {
         movable: Movable,
     ) -> Vec<(GroupId, GroupPlacement)> {
         let replication_factor: BTreeMap<GroupId, u8> =
-            groups.iter().map(|(group, replication_factor, _)| (*group, *replication_factor)).collect_map();
+            groups.iter().map(|(group, replication_factor, _)| (*group, *replication_factor)).collect();
         let leaders = groups.iter().filter_map(|(group, _, now)| Some((*group, now.as_ref()?.leader)));
-        let leaders: BTreeMap<GroupId, NodeId> = leaders.collect_map();
+        let leaders: BTreeMap<GroupId, NodeId> = leaders.collect();
         let nodes = |now: Option<GroupPlacement>| now.map(|now| now.nodes).unwrap_or_default();
         let groups = groups
             .into_iter()
@@ -112,7 +112,7 @@ impl ClusterMetadata {
         let mut placed = self.place(candidates, groups, &|_, _| true);
         self.balance(candidates, &mut placed, Role::Replica, movable, &|_, _| true);
         let placed: BTreeMap<GroupId, BTreeSet<NodeId>> =
-            placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()).collect_map();
+            placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()).collect();
         let leader = |group: &GroupId| (*group, Some(1), leaders.get(group).copied().into_iter().collect());
         let can_lead = |group, node| placed[&group].contains(&node);
         let mut leaders = self.place(candidates, placed.keys().map(leader).collect(), &can_lead);

@@ -8,7 +8,7 @@ use crate::member::Member;
 use crate::usage::Usage;
 use crate::version::{ClusterVersion, TooOld};
 use quorate_leaderless::Placement;
-use quorate_types::{CollectMap, GroupId, NodeId};
+use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of voters of a group that does not declare it. It tolerates two failures.
@@ -82,7 +82,7 @@ impl ClusterMetadata {
     /// A list of initial members.
     #[must_use]
     pub fn of(members: impl IntoIterator<Item = Member>, bootstrap_id: u64) -> ClusterMetadata {
-        let present = members.into_iter().map(|member| (member.id, member)).collect_map();
+        let present: BTreeMap<_, _> = members.into_iter().map(|member| (member.id, member)).collect();
         ClusterMetadata { present, bootstrap_id, ..ClusterMetadata::default() }
     }
 

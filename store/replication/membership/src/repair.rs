@@ -12,7 +12,7 @@
 
 use crate::command::MemberCommand;
 use crate::list::ClusterMetadata;
-use quorate_types::{CollectMap, GroupId, NodeId, Time, bug};
+use quorate_types::{GroupId, NodeId, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ impl Repair {
             (*id, self.since.get(id).copied().filter(|_| is_unchanged).unwrap_or(now))
         };
         let started = list.present.values().filter(|member| member.has_started());
-        self.since = started.map(|member| since(&member.id)).collect_map();
+        self.since = started.map(|member| since(&member.id)).collect();
         self.excused.retain(|id, _| silent.contains(id));
         if list.is_outage(|id| silent.contains(&id)) {
             for id in silent.intersection(&self.silent) {

@@ -18,7 +18,7 @@ use crate::codec::{attributes, put_attributes};
 use crate::list::{ClusterMetadata, InitialVoters};
 use quorate_types::codec::{Codec, DecodeError, Reader};
 use quorate_types::layout::some;
-use quorate_types::{Bytes, CollectMap, GroupId, NodeId};
+use quorate_types::{Bytes, GroupId, NodeId};
 use std::collections::BTreeMap;
 
 /// The key prefix of all rows of the list. No other row has it.
@@ -100,7 +100,7 @@ impl ClusterMetadata {
             .chain(cluster)
             .chain(keyspaces)
             .chain(catalog)
-            .collect_map()
+            .collect()
     }
 
     /// The list that has these rows.

@@ -8,7 +8,7 @@ use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_columns, print_json};
 use quorate_health::text::{bytes, time};
 use quorate_management::KeyspaceInfo;
-use quorate_types::{GroupId, SharedSort};
+use quorate_types::GroupId;
 use serde_json::json;
 
 /// A backup is behind after this time. That leaves room for an election.
@@ -66,7 +66,7 @@ fn late_keyspaces(context: &Context, archive: &mut Archive<'_>) -> Result<Vec<St
 pub(super) fn print(context: &Context, archive: &Archive<'_>, problems: &[String]) -> Result<(), Failure> {
     let info = &archive.info;
     let mut keyspaces = archive.manifest.keyspaces().collect::<Vec<_>>();
-    keyspaces.shared_sort_by(|left, right| left.declaration.name.cmp(&right.declaration.name));
+    keyspaces.sort_by(|left, right| left.declaration.name.cmp(&right.declaration.name));
     let lost: Vec<&String> =
         archive.manifest.shards.values().flat_map(|history| history.lost.values()).collect();
     for name in &lost {

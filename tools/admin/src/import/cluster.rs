@@ -4,7 +4,6 @@
 //! in no common order. **Invariant.** An import succeeds only if each primary had the same slots all the time.
 
 use quorate_redis_data::slot;
-use quorate_types::SharedSort;
 use std::ops::RangeInclusive;
 
 /// Why an import from a cluster has failed.
@@ -52,11 +51,11 @@ impl Cluster {
                     ranges.push(first.parse().ok()?..=last.parse().ok()?);
                 }
             }
-            ranges.shared_sort_by_key(|range: &RangeInclusive<u16>| *range.start());
+            ranges.sort_by_key(|range: &RangeInclusive<u16>| *range.start());
             cluster.primaries.extend((!ranges.is_empty()).then(|| (address.clone(), Slots(ranges))));
             cluster.addresses.push(address);
         }
-        cluster.primaries.shared_sort_by_key(|(_, slots)| *slots.0[0].start());
+        cluster.primaries.sort_by_key(|(_, slots)| *slots.0[0].start());
         Some(cluster)
     }
 

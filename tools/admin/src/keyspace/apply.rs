@@ -9,7 +9,6 @@ use quorate_command::output::{counted, print_json};
 use quorate_management::{KeyspaceInfo, KeyspaceList};
 use quorate_node::declaration::{DeclarationError, Declarations, Difference, Keyspace, Strength};
 use quorate_serve::node::NodeFiles;
-use quorate_types::{CollectMap, SharedSort};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -126,7 +125,7 @@ impl<'a> Plan<'a> {
             plan.create.push(new.clone());
         }
         // Otherwise, the others would have to take their numbers from it.
-        plan.create.shared_sort_by_key(|keyspace| keyspace.other_databases);
+        plan.create.sort_by_key(|keyspace| keyspace.other_databases);
         all.extend(plan.create.iter().cloned());
         Declarations::of(all).map(|_| plan)
     }
@@ -168,7 +167,7 @@ impl<'a> Plan<'a> {
         }
         for Altered { name, was, differences, .. } in &self.alter {
             let settings: BTreeMap<_, _> =
-                differences.iter().map(|difference| (&difference.setting, &difference.now)).collect_map();
+                differences.iter().map(|difference| (&difference.setting, &difference.now)).collect();
             api.alter(was, &json!(settings)).await.map_err(|failure| stopped(failure, &done))?;
             done.push(name);
         }

@@ -7,7 +7,6 @@ use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_saga::Json;
-use quorate_types::SharedSort;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -114,7 +113,7 @@ pub(super) async fn count(api: &Sagas, filter: &str) -> Result<Value, Failure> {
         }
     }
     let mut groups: Vec<(u64, Value)> = counts.into_values().collect();
-    groups.shared_sort_by_key(|(count, _)| std::cmp::Reverse(*count));
+    groups.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
     let total: u64 = groups.iter().map(|(count, _)| count).sum();
     let group = |(count, mut kind): (u64, Value)| {
         kind["count"] = count.into();

@@ -35,7 +35,7 @@ pub use request::{ClientRequest, RedisCall, RedisWork, RequestId, RequestKind, R
 use crate::scenario::{Keyspace, Operation, Scenario};
 use crate::trace::Trace;
 use process::{Process, Turn};
-use quorate_types::{CollectMap, Time};
+use quorate_types::Time;
 use recording::Recorder;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -69,7 +69,7 @@ impl Clients {
             noise: scenario.noise,
             nodes: scenario.nodes,
             operations: scenario.operations.clone(),
-            recorders: recorders.collect_map(),
+            recorders: recorders.collect(),
             processes,
             tally: Tally::default(),
         }

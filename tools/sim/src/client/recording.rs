@@ -18,7 +18,7 @@ use quorate_check::model::Kind;
 use quorate_check::subject::Subject;
 use quorate_check::txn;
 use quorate_node::declaration::Level as Declared;
-use quorate_types::{LogIndex, SharedSort, Time};
+use quorate_types::{LogIndex, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -373,7 +373,7 @@ impl Recorder {
             recorded(builder.call(Invoke { key, input, ..called(process, f, Stamp::Next) }));
             recorded(builder.ret(process, Return { outcome, output, at: Stamp::Next, line: 0, time: None }));
         };
-        self.local_reads.shared_sort_by_key(|read| read.revision);
+        self.local_reads.sort_by_key(|read| read.revision);
         let local_reads = self.local_reads.iter().filter(|read| !deleted.contains(&number(read.key)));
         let shown: BTreeSet<Value> = local_reads.clone().map(|read| number(read.key)).collect();
         for op in registers.ops.iter().filter(|op| shown.contains(&op.key)) {

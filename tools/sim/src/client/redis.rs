@@ -17,7 +17,7 @@ use quorate_check::history::Value;
 use quorate_redis_data::{Command, Request as RedisRequest, Response, SESSION_LOST, Watched};
 use quorate_resp::Reply;
 use quorate_router::RoutedResponse;
-use quorate_types::{Bytes, CollectMap};
+use quorate_types::Bytes;
 
 /// The pending request of a call.
 #[derive(Debug)]
@@ -523,7 +523,7 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
                 let Reply::Array(elements) = reply else { panic!("{reply:?} is not a list") };
                 (*list, SeenList::of(elements.iter().map(|element| value(element).to_string()).collect()))
             });
-            End::done(mops(reads, appends, Some(&lists.collect_map())))
+            End::done(mops(reads, appends, Some(&lists.collect())))
         }
         (call, replies) => panic!("{call:?} got the replies {replies:?}"),
     }

@@ -7,7 +7,7 @@ use super::choice::{Range, banded, one, weighted, within};
 use super::{DrawOptions, FaultClass};
 use crate::scenario::{Alteration, ChangeKind, Keyspace, KeyspaceChange, LeaderlessSettings, Scenario};
 use quorate_node::declaration::{Durability, Level};
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 
 /// 1 of this many runs with Redis data changes its keyspaces.
 const ONE_OF: u64 = 4;
@@ -39,7 +39,7 @@ pub fn add(seed: u64, options: &DrawOptions, scenario: &mut Scenario) {
     let redis = scenario.redis.iter().map(|_| Keyspace::Redis);
     let keyspaces = redis.chain(scenario.leaderless.iter().map(LeaderlessSettings::keyspace));
     scenario.catalog = keyspaces.flat_map(|keyspace| changes(rng, keyspace, scenario)).collect();
-    scenario.catalog.shared_sort_by_key(|change| change.at_us);
+    scenario.catalog.sort_by_key(|change| change.at_us);
     limit_faults(scenario);
     if !scenario.catalog.is_empty() {
         scenario.note += "; keyspaces change";

@@ -10,7 +10,7 @@ use super::choice::{Range, banded, some, within};
 use super::membership::{OPERATOR, add_calls, spread};
 use super::partitions;
 use crate::scenario::{ApiCall, Fault, FaultKind, Operation, Shape, Target};
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 
 /// 1 of this many runs with new members has such an exchange.
 const EXCHANGES_ONE_OF: u64 = 2;
@@ -88,7 +88,7 @@ impl Exchange {
                 self.aim(&mut fault.kind);
             }
         }
-        faults.shared_sort_by_key(|fault| fault.at_us);
+        faults.sort_by_key(|fault| fault.at_us);
         faults
     }
 

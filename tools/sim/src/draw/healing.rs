@@ -3,7 +3,7 @@
 use super::DrawOptions;
 use crate::scenario::{Fault, FaultKind, Scenario, Target, Wiped};
 use quorate_node::declaration::Durability;
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 
 const OWN: u64 = 0x6865_616c_696e_6721;
 /// Long enough for several repairs in a row.
@@ -53,7 +53,7 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
             scenario.faults.push(Fault { at_us, for_us: rng.between(1_000, 800_000), kind });
         }
     }
-    scenario.faults.shared_sort_by_key(|fault| fault.at_us);
+    scenario.faults.sort_by_key(|fault| fault.at_us);
     scenario.note += "; disks are damaged, and must heal";
     scenario
 }

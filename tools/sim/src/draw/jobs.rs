@@ -7,7 +7,7 @@ use super::DrawOptions;
 use super::choice::{Range, banded, one, weighted, within};
 use crate::scenario::{ChangeKind, Keyspace, KeyspaceChange, Layout, LeaderlessSettings, Scenario};
 use quorate_node::declaration::Level;
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 
 const JOBS: Range = (1, 4);
 /// How long before a fault a job is requested.
@@ -94,8 +94,8 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
         }
     }
     super::catalog::limit_faults(&mut scenario);
-    scenario.catalog.shared_sort_by_key(|change| change.at_us);
-    scenario.operations.shared_sort_by_key(|operation| operation.at_us);
+    scenario.catalog.sort_by_key(|change| change.at_us);
+    scenario.operations.sort_by_key(|operation| operation.at_us);
     scenario.note += "; jobs";
     scenario
 }

@@ -9,7 +9,7 @@ use super::redis::read_only_redis;
 use super::{ALONE_ONE_OF, DrawOptions, operations, possible};
 use crate::scenario::{Fault, FaultKind, Keyspace, LeaderlessSettings, Operation, Target};
 use quorate_node::declaration::{Durability, Level};
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 use std::collections::BTreeSet;
 
 /// 1 of this many clusters has leaderless keyspaces.
@@ -60,7 +60,7 @@ pub fn add_old_copies(
             let kind = FaultKind::OldCopy { target };
             faults.push(Fault { at_us, for_us, kind });
         }
-        faults.shared_sort_by_key(|fault| fault.at_us);
+        faults.sort_by_key(|fault| fault.at_us);
     }
     faults
 }
@@ -103,7 +103,7 @@ pub fn draw(
         }
         keyspaces.push(settings);
     }
-    calls.shared_sort_by_key(|operation| operation.at_us);
+    calls.sort_by_key(|operation| operation.at_us);
     keyspaces
 }
 

@@ -6,7 +6,7 @@ use super::choice::{Range, banded, one, weighted};
 use super::faults::WIPED;
 use crate::scenario::{Fault, FaultKind, Scenario, Target};
 use quorate_node::declaration::Durability;
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 
 /// 1 of this many runs with membership changes loses a disk.
 const ONE_OF: u64 = 4;
@@ -31,6 +31,6 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
     let kind = FaultKind::Wipe { target: Target::Node(host), what: weighted(rng, &WIPED) };
     scenario.core.retain(|id| *id != host);
     scenario.faults.push(Fault { at_us, for_us: rng.between(DOWN_US.0, DOWN_US.1), kind });
-    scenario.faults.shared_sort_by_key(|fault| fault.at_us);
+    scenario.faults.sort_by_key(|fault| fault.at_us);
     scenario.note += "; a disk is lost while members change";
 }

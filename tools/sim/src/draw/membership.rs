@@ -6,7 +6,7 @@
 
 use super::choice::{Range, banded, one, shuffled, weighted, within};
 use crate::scenario::{ApiCall, Operation};
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 
 /// 1 of this many runs has membership changes.
 const CHANGES_ONE_OF: u64 = 8;
@@ -102,7 +102,7 @@ pub fn spread(
             operation.node = one(rng, &arriving);
         }
     }
-    operations.shared_sort_by_key(|operation| operation.at_us);
+    operations.sort_by_key(|operation| operation.at_us);
     operations
 }
 
@@ -171,6 +171,6 @@ pub fn without_votes(
         };
         add_calls(own, nodes, faulty_us, at_us, OPERATOR, &call, &mut operations);
     }
-    operations.shared_sort_by_key(|operation| operation.at_us);
+    operations.sort_by_key(|operation| operation.at_us);
     operations
 }

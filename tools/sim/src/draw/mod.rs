@@ -61,7 +61,7 @@ use choice::{Range, banded, some, subset, weighted};
 use exchange::Exchange;
 use faults::Cluster;
 use quorate_node::declaration::Durability;
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 use settings::Allowed;
 use std::collections::BTreeSet;
 
@@ -413,7 +413,7 @@ fn faults_of(rng: &mut Rng, classes: &[FaultClass], cluster: &Cluster<'_>) -> Ve
             all.extend(faults::draw(&mut own, class, cluster));
         }
     }
-    all.shared_sort_by_key(|fault| fault.at_us);
+    all.sort_by_key(|fault| fault.at_us);
     all
 }
 

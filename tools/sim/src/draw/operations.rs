@@ -7,7 +7,7 @@
 use super::choice::{Range, banded, some, weighted, within};
 use super::classes::Workload;
 use crate::scenario::{ApiCall, Operation};
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy)]
@@ -147,7 +147,7 @@ pub fn draw(rng: &mut Rng, nodes: u64, faulty_us: u64, workloads: &[Workload]) -
         let step = weighted(rng, steps(workload));
         script.take(rng, at_us, step);
     }
-    script.calls.shared_sort_by_key(|(at_us, ..)| *at_us);
+    script.calls.sort_by_key(|(at_us, ..)| *at_us);
     on_nodes(rng, script.calls, nodes)
 }
 

@@ -5,7 +5,7 @@ use super::classes::{FaultClass, Workload};
 use super::{DrawOptions, draw_product};
 use crate::protocols::Protocol;
 use crate::scenario::{ApiCall, Direction, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target};
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 
 const FAULTY_MS: [(u64, Range); 2] = [(3, (300, 1_500)), (1, (1_500, 4_000))];
 /// The number of members.
@@ -96,7 +96,7 @@ fn add_storm(rng: &mut Rng, options: &DrawOptions, scenario: &mut Scenario) {
             scenario.faults.push(Fault { at_us: rng.below(1_000 * scenario.faulty_ms), for_us, kind });
         }
     }
-    scenario.faults.shared_sort_by_key(|fault| fault.at_us);
+    scenario.faults.sort_by_key(|fault| fault.at_us);
 }
 
 /// Isolates the leader or another node, or blocks the link between two nodes that both still reach the others.

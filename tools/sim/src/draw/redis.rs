@@ -8,7 +8,7 @@ use super::classes::Workload;
 use super::{ALONE_ONE_OF, operations};
 use crate::scenario::{ApiCall, Keyspace, Operation, RedisSettings, Scenario};
 use quorate_node::declaration::{Durability, Level};
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 use std::collections::BTreeSet;
 
 const LEVELS: [(u64, Level); 2] = [(3, Level::Linearizable), (2, Level::Sequential)];
@@ -81,7 +81,7 @@ pub fn add_etcd_clients(
     operations::bound_staleness(seed, &mut own);
     own.iter_mut().for_each(|operation| operation.client = LAST_OTHER + 1 + operation.client % ETCD_CLIENTS);
     operations.append(&mut own);
-    operations.shared_sort_by_key(|operation| operation.at_us);
+    operations.sort_by_key(|operation| operation.at_us);
     (LAST_OTHER + 1..=LAST_OTHER + ETCD_CLIENTS).collect()
 }
 

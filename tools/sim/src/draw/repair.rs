@@ -3,7 +3,7 @@
 use super::DrawOptions;
 use crate::scenario::{Direction, Fault, FaultKind, Scenario, Target};
 use quorate_node::declaration::Durability;
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 
 /// The seed of this module's random stream.
 const OWN: u64 = 0x7265_7061_6972_2121;
@@ -45,7 +45,7 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
     let at_us = rng.below(faulty_us / 4);
     let for_us = rng.between(faulty_us / 4, 3 * faulty_us / 4);
     scenario.faults.push(Fault { at_us, for_us, kind });
-    scenario.faults.shared_sort_by_key(|fault| fault.at_us);
+    scenario.faults.sort_by_key(|fault| fault.at_us);
     scenario
 }
 

@@ -6,7 +6,7 @@
 use super::choice::{Range, banded, within};
 use crate::scenario::{Alteration, ChangeKind, Keyspace, KeyspaceChange, Scenario};
 use quorate_node::declaration::Level;
-use quorate_types::{Rng, SharedSort};
+use quorate_types::Rng;
 
 const SPLITS: Range = (1, 5);
 /// How long before a fault a split is requested.
@@ -69,6 +69,6 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
             change,
         });
     }
-    catalog.shared_sort_by_key(|change| change.at_us);
+    catalog.sort_by_key(|change| change.at_us);
     scenario.note += "; shards split";
 }

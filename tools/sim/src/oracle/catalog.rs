@@ -8,7 +8,7 @@ use super::declared::Declared;
 use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{Declarations, Durability, Keyspace, KeyspaceState, awaited_members};
 use quorate_table::LaggingEngine;
-use quorate_types::{CollectMap, GroupId, NodeId};
+use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
 /// A keyspace that is or was in the catalog.
@@ -57,7 +57,8 @@ impl CatalogOracle {
     /// The oracle of a cluster that starts with these keyspaces.
     #[must_use]
     pub fn new(first: &Declarations) -> CatalogOracle {
-        let keyspaces = first.iter().map(|keyspace| (keyspace.id, Known::new(keyspace))).collect_map();
+        let keyspaces: BTreeMap<_, _> =
+            first.iter().map(|keyspace| (keyspace.id, Known::new(keyspace))).collect();
         CatalogOracle {
             keyspaces,
             list: ClusterMetadata::default(),

@@ -11,7 +11,7 @@ use crate::violation::Invariant;
 use quorate_archive::{Archiver, Branch, Confirmed, Effect, Input, Job, JobId, Outcome, Round};
 use quorate_consensus::raft::Role;
 use quorate_node::ReadRequest;
-use quorate_types::{CollectMap, GroupId, LogIndex, NodeId, Term, Time};
+use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl World {
 
     fn led_by(&mut self, id: NodeId) -> BTreeMap<GroupId, Term> {
         let led = self.host(id).up().node.groups().filter(|group| group.raft().role() == Role::Leader);
-        led.map(|group| (group.id(), group.raft().term())).collect_map()
+        led.map(|group| (group.id(), group.raft().term())).collect()
     }
 
     pub(super) fn on_backup_round(&mut self, id: NodeId) {

@@ -4,7 +4,7 @@ use crate::scenario::{Keyspace, Scenario};
 use quorate_kv::Kv;
 use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{self, Declarations, Durability};
-use quorate_types::{CollectMap, GroupId, NodeId};
+use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -62,14 +62,15 @@ impl Keyspaces {
         let declared = Keyspace::ALL
             .into_iter()
             .filter_map(|keyspace| Some((keyspace, all.get(keyspace.name())?.clone())));
-        let declared: BTreeMap<_, _> = declared.collect_map();
+        let declared: BTreeMap<_, _> = declared.collect();
         let first = declared.iter().filter(|(keyspace, _)| !scenario.is_created_later(**keyspace));
         let declarations = Declarations::of(first.map(|(_, keyspace)| keyspace.clone()).collect())
             .expect("so is a part of them");
         let of_first = |name| declarations.get(name).map_or(Vec::new(), declaration::Keyspace::shards);
-        let shards = declared.keys().map(|keyspace| (*keyspace, of_first(keyspace.name()))).collect_map();
+        let shards: BTreeMap<_, _> =
+            declared.keys().map(|keyspace| (*keyspace, of_first(keyspace.name()))).collect();
         let lineage = |keyspace: &Keyspace| Some((*keyspace, declarations.get(keyspace.name())?.id));
-        let lineages = declared.keys().filter_map(lineage).collect_map();
+        let lineages: BTreeMap<_, _> = declared.keys().filter_map(lineage).collect();
         Keyspaces { declarations, declared, shards, lineages }
     }
 

@@ -16,7 +16,7 @@ use quorate_node::{EntrySequence, RedisEntry};
 use quorate_redis_data::{Dataset, TransactionId};
 use quorate_table::{MemoryTables, TableError, Tables};
 use quorate_types::codec::decode_whole;
-use quorate_types::{Bytes, CollectMap, GroupId, LogIndex, Rng, StateHash, Term, Time};
+use quorate_types::{Bytes, GroupId, LogIndex, Rng, StateHash, Term, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -270,8 +270,7 @@ fn check_moment(
     shards: Vec<(usize, LogIndex, Restored)>,
     logs: &BTreeMap<usize, Log<'_>>,
 ) -> Result<(), String> {
-    let cut: BTreeMap<usize, LogIndex> =
-        shards.iter().map(|(shard, index, _)| (*shard, *index)).collect_map();
+    let cut: BTreeMap<usize, LogIndex> = shards.iter().map(|(shard, index, _)| (*shard, *index)).collect();
     let mut decided = BTreeSet::new();
     for (shard, upto, data) in shards {
         let log = &logs[&shard];

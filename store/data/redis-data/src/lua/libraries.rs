@@ -10,7 +10,6 @@ use crate::lua::interpreter::{Interpreter, Ran, ScriptArguments};
 use crate::lua::registry::{FunctionInfo, INVALID_NAME, Registered, Registry, valid_name};
 use bytes::Bytes;
 use quorate_resp::{Reply, split_inline};
-use quorate_types::CollectMap;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -141,7 +140,7 @@ impl Libraries {
         let others = self.loaded.values().filter(|library| library.name != name);
         let lowercase = |info: &FunctionInfo| info.name.to_ascii_lowercase();
         let names: BTreeMap<String, usize> =
-            functions.iter().map(|function| lowercase(&function.info)).zip(0..).collect_map();
+            functions.iter().map(|function| lowercase(&function.info)).zip(0..).collect();
         if let Some(taken) =
             others.flat_map(Library::functions).filter_map(|info| names.get(&lowercase(info))).min()
         {

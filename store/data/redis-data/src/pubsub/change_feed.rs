@@ -14,7 +14,7 @@
 
 use crate::pubsub::journal::{Changed, Journal, Position};
 use crate::pubsub::readers::Readers;
-use quorate_types::{CollectMap, GroupId, LogIndex, NodeId, Time, bug, layout};
+use quorate_types::{GroupId, LogIndex, NodeId, Time, bug, layout};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -195,7 +195,7 @@ impl Following {
     fn poll(&mut self, now: Time, to: NodeId, replicas: &BTreeMap<GroupId, Replica>, out: &mut Outbox) {
         let has_data = |group: &GroupId| replicas.get(group).is_some_and(Replica::has_data);
         let wanted = self.shards.iter().filter(|(group, shard)| shard.is_behind || !has_data(group));
-        let wanted = wanted.map(|(group, shard)| (*group, shard.heard)).collect_map();
+        let wanted: BTreeMap<_, _> = wanted.map(|(group, shard)| (*group, shard.heard)).collect();
         self.polled.insert(to, now);
         out.push((to, FeedMessage::Poll(Poll { sent_at: now.0, wanted })));
     }
@@ -244,7 +244,7 @@ impl ChangeFeed {
             return;
         }
         let progress = |group: &GroupId| (*group, Progress::new(*group, now));
-        let shards = self.replicas.keys().map(progress).collect_map();
+        let shards: BTreeMap<_, _> = self.replicas.keys().map(progress).collect();
         let polled = BTreeMap::new();
         self.following = Some(Following { since: now, needed_at: now, sampled_at: now, shards, polled });
         self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|group| self.hear_own(group));

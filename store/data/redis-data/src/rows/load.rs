@@ -13,7 +13,7 @@ use crate::value::Body;
 use bytes::Bytes;
 use quorate_table::{Read, TableError};
 use quorate_types::codec::{DecodeError, Reader};
-use quorate_types::{BUCKETS, CollectMap, bug};
+use quorate_types::{BUCKETS, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -101,7 +101,7 @@ impl Loading {
             filter,
             hash_seed: *hash_seed,
             buckets: pages.buckets(),
-            owners: owners.collect_map(),
+            owners: owners.collect(),
             databases: databases.iter().map(|incarnation| Keys::new(*incarnation, *hash_seed)).collect(),
             gone: BTreeSet::new(),
         }

@@ -14,7 +14,7 @@ pub(crate) use outcomes::Outcomes;
 pub use sample::{Availability, KeyspaceSample, Sample};
 
 use quorate_types::codec::{Codec, Reader, decode_whole};
-use quorate_types::{Bytes, CollectMap, Lock, NodeId, Time};
+use quorate_types::{Bytes, Lock, NodeId, Time};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -147,7 +147,7 @@ impl History {
         let mut others = self.others.hold();
         others.wanted_until = Some(now + WANTED_FOR);
         let mut all: BTreeMap<_, _> =
-            others.samples.iter().map(|(id, samples)| (*id, samples.decoded_after(after_s))).collect_map();
+            others.samples.iter().map(|(id, samples)| (*id, samples.decoded_after(after_s))).collect();
         drop(others);
         let own = self.own.hold();
         all.insert(me, own.decoded_after(after_s));

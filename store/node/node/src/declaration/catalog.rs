@@ -2,7 +2,7 @@
 
 use super::{DEFAULT_KEYSPACE, Data, Declarations, Keyspace};
 use quorate_membership::{Catalog, CatalogChange, CatalogEntry, Gate, KeyspaceState};
-use quorate_types::{CollectMap, GroupId, NodeId, SharedSort};
+use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
 
 /// A keyspace that the catalog lists, but that serves no clients.
@@ -113,7 +113,7 @@ impl Declarations {
         let mut all = self.clone();
         let mut ignored = Vec::new();
         let mut declared: Vec<&Keyspace> = file.iter().collect();
-        declared.shared_sort_by_key(|keyspace| keyspace.id);
+        declared.sort_by_key(|keyspace| keyspace.id);
         for keyspace in declared {
             let is_valid = match all.keyspaces.get_mut(&keyspace.name) {
                 // A file that says nothing about the default keyspace has it, too.
@@ -126,7 +126,7 @@ impl Declarations {
         // The logs of a new cluster have no fences, and it has no jobs.
         all.keyspaces.values_mut().for_each(|keyspace| keyspace.gate = Gate::default());
         let keyspaces: BTreeMap<_, _> =
-            all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect_map();
+            all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect();
         (
             CatalogChange { version: self.version, keyspaces, first_candidate, ..CatalogChange::default() },
             ignored,

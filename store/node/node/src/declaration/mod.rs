@@ -61,7 +61,7 @@ pub use shards::{DEFAULT_LEADERLESS_SHARDS, MAX_LEADERLESS_SHARDS, MAX_RAFT_SHAR
 
 use quorate_membership::{Catalog, Gate};
 use quorate_redis_data::pubsub::Notifications;
-use quorate_types::{GroupId, ShardSet, SharedSort};
+use quorate_types::{GroupId, ShardSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -362,7 +362,7 @@ impl Declarations {
         if keyspaces.iter().any(|keyspace| keyspace.name == DEFAULT_KEYSPACE) {
             declared.keyspaces.clear();
         }
-        keyspaces.shared_sort_by(|left, right| left.name.cmp(&right.name));
+        keyspaces.sort_by(|left, right| left.name.cmp(&right.name));
         for keyspace in keyspaces {
             declared.add(keyspace)?;
         }

@@ -12,7 +12,7 @@ use crate::proximity::Proximity;
 use crate::redis_messages::{ForwardedRequest, Origin, RedisMessage, RedisRequest, RedisResponse};
 use quorate_membership::ClusterMetadata;
 use quorate_redis_data::ShardRequest;
-use quorate_types::{GroupId, NodeId, RequestFailure, SharedSort, Time, bug};
+use quorate_types::{GroupId, NodeId, RequestFailure, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ impl NearbyReads {
             .filter(|id| **id != me && list.present.contains_key(id));
         self.proximity.set_regions(list, me, others.clone().copied());
         self.replicas = others.map(|id| (*id, Time(0))).collect();
-        self.replicas.shared_sort_by_key(|(id, _)| id.0.wrapping_sub(me.0));
+        self.replicas.sort_by_key(|(id, _)| id.0.wrapping_sub(me.0));
     }
 
     /// How many reads wait for a replica.

@@ -9,7 +9,7 @@ use crate::coverage_points;
 use crate::link_report::Report;
 use crate::proximity::Distances;
 use quorate_consensus::raft::Configuration;
-use quorate_types::{CollectMap, NodeId, Time, bug};
+use quorate_types::{NodeId, Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -230,7 +230,7 @@ impl LinkMonitor {
 
     #[must_use]
     pub fn routes(&self) -> BTreeMap<NodeId, Route> {
-        self.links.iter().map(|(id, link)| (*id, link.route)).collect_map()
+        self.links.iter().map(|(id, link)| (*id, link.route)).collect()
     }
 
     /// The peers that this node has not reached for seconds, neither directly nor through a relay.
@@ -259,7 +259,7 @@ impl LinkMonitor {
     pub fn status(&self) -> BTreeMap<NodeId, LinkStatus> {
         let status =
             |link: &Link| LinkStatus { silent_for: self.running.since(link.heard_at), via: link.route.via };
-        self.links.iter().map(|(id, link)| (*id, status(link))).collect_map()
+        self.links.iter().map(|(id, link)| (*id, status(link))).collect()
     }
 }
 

@@ -23,7 +23,7 @@ use crate::input::Effect;
 use crate::proximity::Proximity;
 use crate::redis_messages::{ForwardedRequest, Origin, RedisRequest, RedisResponse, RequestBatch};
 use quorate_redis_data::ShardRequest;
-use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, SharedSort, Term, Time, bug};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,7 +131,7 @@ impl Forwarding {
     fn prefer_nearest(&mut self) {
         let is_away = |node| self.suspected.contains(&node) || self.unreachable.contains(&node);
         // The sort is stable, so the present replica stays before equally near ones.
-        self.replicas.shared_sort_by_key(|node| (is_away(*node), self.proximity.distance(*node)));
+        self.replicas.sort_by_key(|node| (is_away(*node), self.proximity.distance(*node)));
     }
 
     /// Whether another replica can execute requests.

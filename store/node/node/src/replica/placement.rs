@@ -11,7 +11,7 @@ use crate::coverage_points;
 use crate::input::Effect;
 use quorate_leaderless::{self as leaderless, Durability, Epoch, Leaderless, Placement, Recovered, Replicas};
 use quorate_membership::ClusterMetadata;
-use quorate_types::{NodeId, SharedSort, Time, bug};
+use quorate_types::{NodeId, Time, bug};
 
 impl Replica {
     /// The member list says which nodes store the data.
@@ -106,6 +106,6 @@ fn others(placement: &Placement, list: &ClusterMetadata, me: NodeId) -> Vec<Node
     let region = |node: &NodeId| list.present.get(node).map(|member| &member.region);
     let keeps_alone = staying.is_empty() && replicas.current.contains_key(&me);
     let mut others = if staying.is_empty() && !keeps_alone { leaving } else { staying };
-    others.shared_sort_by_key(|node| (region(node) != region(&me), node.0.wrapping_sub(me.0)));
+    others.sort_by_key(|node| (region(node) != region(&me), node.0.wrapping_sub(me.0)));
     others
 }

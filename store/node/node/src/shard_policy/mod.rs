@@ -18,7 +18,7 @@ use crate::declaration::{Declarations, Keyspace};
 use led::Led;
 pub use led::{Load, Observation, Sample};
 use quorate_membership::{ClusterMetadata, MemberCommand, Usage};
-use quorate_types::{CollectMap, GroupId, NodeId, Time};
+use quorate_types::{GroupId, NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +77,7 @@ impl ShardPolicy {
         let mut news = BTreeMap::new();
         let mut proposals = Vec::new();
         let declared: BTreeMap<GroupId, &Keyspace> =
-            cluster.declarations.iter().map(|keyspace| (keyspace.id, keyspace)).collect_map();
+            cluster.declarations.iter().map(|keyspace| (keyspace.id, keyspace)).collect();
         for shards in shards.chunk_by(|left, right| left.group.keyspace() == right.group.keyspace()) {
             let id = shards[0].group.keyspace();
             let Some((keyspace, entry)) = declared.get(&id).zip(list.catalog.keyspaces.get(&id)) else {

@@ -6,7 +6,7 @@ use crate::protocols::{Protocol, Words};
 use crate::scenario::{Fault, FaultKind, Target};
 use crate::trace::{Actor, CallOutcome, Event, EventKind, Explanation};
 use quorate_consensus::raft::Role;
-use quorate_types::{CollectMap, Time};
+use quorate_types::Time;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,7 +64,7 @@ impl Page {
     pub fn of(story: &Explanation<'_>) -> Page {
         let lanes = lanes(story);
         let lane_of: BTreeMap<Actor, usize> =
-            lanes.iter().copied().enumerate().map(|(at, a)| (a, at)).collect_map();
+            lanes.iter().copied().enumerate().map(|(at, a)| (a, at)).collect();
         let protocol = story.scenario.protocol;
         let mut kinds = Vec::new();
         let drawn = drawn(story.events, MAX_DRAWN);

@@ -37,7 +37,7 @@ pub use message::{
 
 use crate::protocols::{Bug, Command, Config, Core, Effect, Effects, Input, Position, Summary, Value};
 use quorate_consensus::raft::Role;
-use quorate_types::{CollectMap, NodeId, Rng, Time};
+use quorate_types::{NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of requests between two checkpoints.
@@ -149,7 +149,7 @@ impl Core for Pbft {
         // The first step executes them again.
         let me = config.id;
         let report = |value| BTreeMap::from([(me, value)]);
-        pbft.reports = (1..).zip(executed.into_iter().map(report)).collect_map();
+        pbft.reports = (1..).zip(executed.into_iter().map(report)).collect();
         pbft
     }
 
@@ -290,7 +290,7 @@ impl Pbft {
         let current = self.slots.values().filter_map(|slot| slot.proposal);
         let current = current.map(|signed| signed.said).filter(|proposal| proposal.view == self.view);
         let proposed: BTreeMap<Position, Value> =
-            current.map(|proposal| (proposal.number, proposal.value)).collect_map();
+            current.map(|proposal| (proposal.number, proposal.value)).collect();
         let last = proposed.last_key_value().map_or(0, |(number, _)| *number);
         let mut number = last.max(self.done()).max(self.stable_number());
         let open: Vec<Command> = self

@@ -6,7 +6,7 @@
 
 use super::{Certificate, Checkpoint, Message, NewView, Pbft, Proposal, Record, Signed, ViewChange, Vote};
 use crate::protocols::{Bug, Core, Effect, Effects, Position, Value};
-use quorate_types::{CollectMap, NodeId};
+use quorate_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Pbft {
@@ -90,7 +90,7 @@ impl Pbft {
             proposal.by == self.primary(start.view) && proposal.said.view == start.view
         };
         let proposed: BTreeMap<Position, Value> =
-            start.proposals.iter().map(|proposal| (proposal.said.number, proposal.said.value)).collect_map();
+            start.proposals.iter().map(|proposal| (proposal.said.number, proposal.said.value)).collect();
         voters.len() >= self.quorum()
             && are_valid
             && start.proposals.iter().all(is_signed)

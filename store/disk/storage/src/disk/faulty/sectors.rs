@@ -4,7 +4,7 @@
 //! the content that unsynced writes have replaced. A sync discards the replaced content; a power failure restores some
 //! of it.
 
-use quorate_types::{CollectMap, Rng};
+use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The unit that a disk writes atomically.
@@ -152,7 +152,7 @@ impl SectorFile {
     fn take_versions(&mut self) -> BTreeMap<usize, Vec<Sector>> {
         let stuck = std::mem::take(&mut self.stuck).into_iter();
         let mut versions: BTreeMap<usize, Vec<Sector>> =
-            stuck.map(|(sector, stuck)| (sector, stuck.versions)).collect_map();
+            stuck.map(|(sector, stuck)| (sector, stuck.versions)).collect();
         for write in self.unsynced.drain(..) {
             let replaced = &self.replaced[write.replaced_from..write.replaced_to];
             for (position, sector) in (write.first_sector..write.end_sector).enumerate() {
