@@ -1,11 +1,11 @@
-//! Checks that `testing/libraries` has every library with every feature, and that all tests depend on it.
+//! Checks that `testing/testkit` has every library with every feature, and that all tests depend on it.
 
 use super::Violation;
 use crate::tree::{File, Tree};
 use std::collections::BTreeSet;
 
-const LIBRARIES: &str = "testing/libraries/Cargo.toml";
-const PACKAGE: &str = "quorate-libraries";
+const LIBRARIES: &str = "testing/testkit/Cargo.toml";
+const PACKAGE: &str = "quorate-testkit";
 
 pub fn check(tree: &Tree) -> Vec<Violation> {
     let own: BTreeSet<String> = tree.crates().into_keys().collect();
@@ -59,7 +59,7 @@ mod tests {
     use crate::tree::Tree;
 
     fn violations(dependencies: &str) -> Vec<String> {
-        let libraries = "package.name = 'quorate-libraries'\ndependencies.tokio.features = ['rt']";
+        let libraries = "package.name = 'quorate-testkit'\ndependencies.tokio.features = ['rt']";
         let manifest = format!("[dev-dependencies]\n{dependencies}");
         let found = check(&Tree::of(&[(LIBRARIES, libraries), ("a/Cargo.toml", &manifest)]));
         found.into_iter().map(|violation| violation.what).collect()
@@ -67,9 +67,9 @@ mod tests {
 
     #[test]
     fn the_list_equals_what_crates_use() {
-        assert_eq!(violations("quorate-libraries = {}\ntokio.features = ['rt']"), [""; 0]);
+        assert_eq!(violations("quorate-testkit = {}\ntokio.features = ['rt']"), [""; 0]);
         assert_eq!(
-            violations("quorate-libraries = {}\ntokio.features = ['net']"),
+            violations("quorate-testkit = {}\ntokio.features = ['net']"),
             ["lacks `tokio/net`", "has `tokio/rt`, which no crate uses"]
         );
     }
@@ -78,7 +78,7 @@ mod tests {
     fn each_crate_depends_on_the_list() {
         assert_eq!(
             violations("tokio.features = ['rt']"),
-            ["lacks `quorate-libraries` in `[dev-dependencies]`"]
+            ["lacks `quorate-testkit` in `[dev-dependencies]`"]
         );
     }
 }
