@@ -4,6 +4,7 @@
 //! in order, and starts as soon as the programs are built. The second kind runs beside it, at a lower priority.
 
 use crate::background::Background;
+use crate::tree::Tree;
 use crate::{binary, conda, interop, packages, steps, tidy};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -15,6 +16,8 @@ const PROFILE: &str = "ci";
 /// The niceness of work that a later step needs, and of work that none needs.
 const NEEDED_SOON: &str = "10";
 const NEEDED_LAST: &str = "19";
+/// A test needs one of these to start a server.
+const FOR_SERVERS: [&str; 3] = ["tokio", "quorate-processes", "quorate-redis-oracle"];
 
 /// Runs the checks for a change, or all with `--full`. Stops at the first failure.
 ///
@@ -41,7 +44,12 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let mut docs = ci.cargo("test", "--doc");
     docs.env("RUSTDOC", root.join("xtask/rustdoc"));
     background.push(ci.start("docs", with_niceness(NEEDED_SOON, &docs))?);
-    report.step("tests", || steps::run(&mut ci.cargo("test", "--no-fail-fast")))?;
+
+    // The README's command runs with its small counts. Then all tests run with their full counts.
+    let [mut waiting, computing] = ci.full_tests()?;
+    background.push(ci.start("random-tests", with_niceness(NEEDED_SOON, &computing))?);
+    report.step("quick-tests", || steps::run(&mut ci.cargo("test", "--no-fail-fast")))?;
+    report.step("slow-tests", || steps::run(&mut waiting))?;
     for check in background {
         report.step(check.name(), || check.finish(ExitStatus::success))?;
     }
@@ -81,6 +89,26 @@ impl Ci<'_> {
         let mut command = steps::cargo_command(self.root, &arguments, &[]);
         command.env("RUSTC_WORKSPACE_WRAPPER", self.root.join("xtask/rustc"));
         command
+    }
+
+    /// Two commands that together run all tests: for the crates with servers, and for those that only compute.
+    fn full_tests(&self) -> Result<[Command; 2], String> {
+        let tree = Tree::read(self.root).map_err(|source| format!("cannot read the manifests: {source}"))?;
+        let [mut waiting, mut computing] = [(); 2].map(|()| self.cargo("test", "--no-fail-fast"));
+
+        waiting.arg("--workspace");
+        for name in computing_crates(&tree) {
+            waiting.args(["--exclude", &name]);
+            computing.args(["--package", &name]);
+        }
+
+        for command in [&mut waiting, &mut computing] {
+            command
+                .args(["--tests", "--", "--include-ignored"])
+                .envs([steps::FULL_SCALE])
+                .env_remove("TEST_SEED");
+        }
+        Ok([waiting, computing])
     }
 
     fn trial(&self, name: &str, arguments: &[&str]) -> Result<(), String> {
@@ -127,6 +155,19 @@ impl Ci<'_> {
         let failures: Vec<String> = results.filter_map(Result::err).collect();
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
     }
+}
+
+/// The crates of the workspace whose tests start no server, so that a low priority causes no timeout.
+fn computing_crates(tree: &Tree) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, dir) in tree.crates() {
+        let manifest = &tree.file(&format!("{dir}/Cargo.toml")).expect("each crate has one").text;
+        let is_member = !manifest.contains("[workspace");
+        if is_member && !FOR_SERVERS.iter().any(|library| manifest.contains(library)) {
+            names.push(name);
+        }
+    }
+    names
 }
 
 /// Installs other programs while the build runs. Without them, some tests are skipped, or fail with `CI=true`.

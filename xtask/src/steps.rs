@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
 
+/// The variable with which random tests run all their seeds and cases.
+pub const FULL_SCALE: (&str, &str) = ("TEST_SCALE", "1");
 /// The seeds that are simulated for every change.
 pub const SMOKE_SEEDS: &str = "0..5000";
 /// The names and arguments of these simulations. All guarantees must hold, and the coverage points must be reached. Few
@@ -33,13 +35,16 @@ pub fn smoke(binary: &Path) -> Result<(), String> {
 /// If a bug was not found.
 pub fn find_bugs(root: &Path) -> Result<(), String> {
     let test = ["test", "--quiet", "--locked", "--profile", "injected-bugs", "--features", "injected-bugs"];
-    let environment = [("RUST_BACKTRACE", "0"), ("SEARCH_BUGS", "1")];
+    let environment = [("RUST_BACKTRACE", "0"), ("SEARCH_BUGS", "1"), FULL_SCALE];
     let packages = ["quorate-leaderless", "quorate-crdt", "quorate-node"];
     let packages = packages.map(|package| ["--package", package]).concat();
-    cargo(root, &[&test[..], &packages].concat(), &environment)?;
+    cargo(root, &[&test[..], &packages, &["--", "--include-ignored"]].concat(), &environment)?;
     let tests = ["injected_bugs::", "found::", "its_bug_is_found"];
-    let simulator =
-        [&["--package", "quorate-sim", "--test", "all", "--", "--nocapture"], &tests[..]].concat();
+    let simulator = [
+        &["--package", "quorate-sim", "--test", "all", "--", "--nocapture", "--include-ignored"],
+        &tests[..],
+    ]
+    .concat();
     cargo(root, &[&test[..], &simulator].concat(), &environment)
 }
 

@@ -59,6 +59,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn doubles_round_trip(bits: u64) {
             let value = f64::from_bits(bits);

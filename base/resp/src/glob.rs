@@ -142,6 +142,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn noise_ends(pattern in "[ab*?\\[\\]^\\\\-]{0,12}", text in "[ab\\]-]{0,12}") {
             let _ = matches(pattern.as_bytes(), text.as_bytes());

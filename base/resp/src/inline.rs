@@ -136,6 +136,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn noise_never_panics(line: Vec<u8>) {
             let _ = split_inline(&line);

@@ -62,6 +62,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn integers_round_trip(value: i64) {
             let mut out = Vec::new();

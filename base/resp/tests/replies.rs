@@ -73,6 +73,8 @@ fn as_read(reply: &Reply) -> Reply {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn version_3_round_trips(reply in reply()) {
         let bytes = written(&reply, Protocol::Resp3);

@@ -49,6 +49,8 @@ fn small() -> RequestLimits {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn arrays_round_trip(requests in prop::collection::vec(prop::collection::vec(any::<Vec<u8>>(), 1..5), 0..5)) {
         let input: Vec<u8> = requests.iter().flat_map(|request| encoded(request)).collect();

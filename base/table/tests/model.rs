@@ -79,6 +79,8 @@ fn check(rows: &dyn Read, model: &Model, queries: &[Query]) {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn batches_and_overlays_match_plain_maps(
         committed in prop::collection::vec(prop::collection::vec(write(), 0..12), 0..4),

@@ -281,6 +281,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn fields_round_trip(a: u64, b: i64, c: bool, d: Vec<u8>) {
             let mut out = Vec::new();

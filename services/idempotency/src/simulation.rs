@@ -4,6 +4,7 @@ use crate::bugs;
 use crate::keys::{self, Keys};
 use crate::{Attempt, Begun, Completed, Response};
 use quorate_record_store::{FaultyRecordStore, RecordStoreError};
+use quorate_testkit::seeds;
 use quorate_types::Rng;
 use quorate_types::bug::missed;
 use std::collections::BTreeSet;
@@ -106,7 +107,7 @@ fn simulate(seed: u64) {
 
 #[test]
 fn everybody_gets_the_same_response() {
-    (0..SEEDS).for_each(simulate);
+    seeds(SEEDS).for_each(simulate);
 }
 
 #[test]

@@ -155,6 +155,7 @@ impl Loans {
 mod tests {
     use super::{Decision, Loans};
     use crate::rules::Limit;
+    use quorate_testkit::seeds;
     use quorate_types::{Rng, Time};
     use std::time::Duration;
 
@@ -199,7 +200,7 @@ mod tests {
 
     #[test]
     fn no_window_has_more_requests_than_stated() {
-        for seed in 0..20 {
+        for seed in seeds(20) {
             for (fast, burst) in [(false, 100), (true, 100), (true, 1000)] {
                 let text = format!(
                     r#"{{"unit": "second", "requests_per_unit": 1000, "burst": {burst}, "fast": {fast}}}"#

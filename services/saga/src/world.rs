@@ -18,6 +18,7 @@ use crate::signal::Signal;
 use crate::step::Operation;
 use crate::step::StepState;
 use quorate_record_store::{Commit, Committed, MemoryRecordStore, Write};
+use quorate_testkit::{scaled, seeds};
 use quorate_types::bug::missed;
 use quorate_types::{Bytes, Rng, Time};
 use services::Services;
@@ -568,8 +569,8 @@ fn simulate(seed: u64) {
 
 #[test]
 fn every_saga_happens_completely_or_not_at_all() {
-    let others = [DECLARED, PARALLEL, WAITING].into_iter().flat_map(|first| first..first + SEEDS);
-    (0..SEEDS).chain(FOUND).chain(others).for_each(simulate);
+    let others = [DECLARED, PARALLEL, WAITING].into_iter().flat_map(|first| first..first + scaled(SEEDS));
+    seeds(SEEDS).chain(FOUND).chain(others).for_each(simulate);
 }
 
 #[test]

@@ -167,7 +167,7 @@ impl Drop for Process {
 /// If the test fails, or does not exist.
 pub fn run_test_in_child(wrapper: &mut Command, name: &str) {
     let program = std::env::current_exe().expect("a running program has a path");
-    let report = succeed(wrapper.arg(program).args(["--exact", name, "--nocapture"]));
+    let report = succeed(wrapper.arg(program).args(["--exact", name, "--nocapture", "--include-ignored"]));
     assert!(report.contains(" 1 passed"), "no test is named {name}: {report}");
 }
 

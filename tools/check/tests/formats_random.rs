@@ -91,7 +91,7 @@ fn comparable(mut history: History) -> History {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..quorate_testkit::cases(150) })]
 
     #[test]
     fn written_histories_are_read_back(

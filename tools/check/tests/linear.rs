@@ -6,6 +6,7 @@ use quorate_check::limits::{Budget, Exhausted, InTurn, Limits, Runner};
 use quorate_check::linear::{self, SearchOptions};
 use quorate_check::model::{Calls, Item, Model};
 use quorate_check::verdict::{Cause, Refutation, Verdict, VerdictKind, Witness};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 use rustc_hash::FxHashSet;
 
@@ -135,16 +136,16 @@ fn compare<M: Model>(
     count
 }
 
-fn compare_all(seeds: u64, most_ops: u64, most_processes: u64) {
+fn compare_all(full: u64, most_ops: u64, most_processes: u64) {
     let counts = [
-        compare(0..seeds, |rng| random_items(rng, register(3), most_ops, most_processes)),
-        compare(0..seeds, |rng| random_items(rng, Queue, most_ops, most_processes)),
-        compare(0..seeds, |rng| random_items(rng, Counter, most_ops, most_processes)),
-        compare(0..seeds, |rng| random_items(rng, Switches, most_ops, most_processes)),
+        compare(seeds(full), |rng| random_items(rng, register(3), most_ops, most_processes)),
+        compare(seeds(full), |rng| random_items(rng, Queue, most_ops, most_processes)),
+        compare(seeds(full), |rng| random_items(rng, Counter, most_ops, most_processes)),
+        compare(seeds(full), |rng| random_items(rng, Switches, most_ops, most_processes)),
     ];
     for [holds, violated] in counts {
-        let few = seeds as u32 / 20;
-        assert!(holds > few && violated > few, "one-sided: {counts:?}");
+        let few = full as u32 / 20;
+        assert_coverage!(holds > few && violated > few, "one-sided: {counts:?}");
     }
 }
 
@@ -166,7 +167,7 @@ fn verdict_kind<M: Model>(model: &M, items: &[Item<M::Call>]) -> VerdictKind {
 
 #[test]
 fn names_of_values_and_sessions_do_not_matter() {
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let rng = &mut Rng::new(seed);
         let plan = Plan { ops: 12, processes: 4, keys: 1, doubtful: 100, garbled: 60 };
         let mut plain = register(4);
@@ -184,7 +185,7 @@ fn names_of_values_and_sessions_do_not_matter() {
 /// The order of consecutive calls does not matter, nor does that of consecutive returns.
 #[test]
 fn the_order_of_consecutive_calls_or_returns_does_not_matter() {
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let mut model = register(3);
         let plan = Plan { ops: 12, processes: 5, keys: 1, doubtful: 100, garbled: 60 };
         let items = random_run(&mut model, &mut Rng::new(seed), plan);
@@ -225,7 +226,7 @@ impl Runner for Backward {
 #[test]
 fn keys_are_checked_separately_with_reproducible_verdicts() {
     let mut seen = [0, 0];
-    for seed in 0..200 {
+    for seed in seeds(200) {
         let mut model = register(3);
         let plan = Plan { ops: 60, processes: 4, keys: 5, doubtful: 50, garbled: 10 };
         let items = random_run(&mut model, &mut Rng::new(seed), plan);
@@ -242,7 +243,7 @@ fn keys_are_checked_separately_with_reproducible_verdicts() {
             assert_eq!(search(&model, &items, &Budget::unlimited(), runner), whole, "seed {seed}");
         }
     }
-    assert!(seen[0] > 20 && seen[1] > 20, "one-sided: {seen:?}");
+    assert_coverage!(seen[0] > 20 && seen[1] > 20, "one-sided: {seen:?}");
 }
 
 /// Like [`confirm`], for a history of several objects.
@@ -268,7 +269,7 @@ fn confirm_parts(model: &Few, items: &[Item<<Few as Model>::Call>], verdict: &Ve
 #[test]
 fn limits_cause_unknown_verdicts_but_no_wrong_ones() {
     let mut unknowns = 0;
-    for seed in 0..40 {
+    for seed in seeds(40) {
         let mut model = register(5);
         let plan =
             Plan { ops: 300, processes: 12, keys: 1, doubtful: 20, garbled: [0, 5][seed as usize % 2] };
@@ -293,7 +294,7 @@ fn limits_cause_unknown_verdicts_but_no_wrong_ones() {
             assert_eq!(verdict, again, "seed {seed}: the same limits give the same verdict");
         }
     }
-    assert!(unknowns > 200, "{unknowns} of 1040");
+    assert_coverage!(unknowns > 200, "{unknowns} of 1040");
 }
 
 /// One operation: its call, its interval, and whether it is certain.

@@ -7,6 +7,7 @@ use quorate_check::level::Level;
 use quorate_check::limits::{Budget, Exhausted, Limits};
 use quorate_check::stream::{Check, CounterCheck, RegisterCheck, Sessions, SetCheck, Stop, Versions, run};
 use quorate_check::verdict::{Cause, Report, Verdict, VerdictKind};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -89,7 +90,7 @@ fn can_follow(history: &History, done: u32, state: &Value) -> bool {
 #[test]
 fn registers_agree_with_every_order_tried() {
     let mut counts = [0; 2];
-    for seed in 0..1500 {
+    for seed in seeds(1500) {
         let mut rng = Rng::new(seed);
         let text = random(
             &mut rng,
@@ -112,7 +113,7 @@ fn registers_agree_with_every_order_tried() {
         assert_eq!(verdict_kind(&report, Level::Linearizable), expect, "seed {seed}\n{text}\n{report:?}");
         counts[usize::from(expect == VerdictKind::Holds)] += 1;
     }
-    assert!(counts.iter().all(|count| *count > 100), "{counts:?}");
+    assert_coverage!(counts.iter().all(|count| *count > 100), "{counts:?}");
 }
 
 #[test]
@@ -155,7 +156,7 @@ fn set_by_definition(history: &History) -> Option<[bool; 3]> {
 #[test]
 fn sets_agree_with_the_definition() {
     let mut counts = [0; 4];
-    for seed in 0..2000 {
+    for seed in seeds(2000) {
         let mut rng = Rng::new(seed);
         let text = random(
             &mut rng,
@@ -189,7 +190,7 @@ fn sets_agree_with_the_definition() {
         );
         counts[invariant as usize] += 1;
     }
-    assert!(counts[..3].iter().all(|count| *count > 20), "{counts:?}");
+    assert_coverage!(counts[..3].iter().all(|count| *count > 20), "{counts:?}");
 }
 
 // ---- counter
@@ -197,7 +198,7 @@ fn sets_agree_with_the_definition() {
 #[test]
 fn counters_agree_with_the_definition() {
     let mut counts = [0; 2];
-    for seed in 0..2000 {
+    for seed in seeds(2000) {
         let mut rng = Rng::new(seed);
         let text = random(
             &mut rng,
@@ -231,7 +232,7 @@ fn counters_agree_with_the_definition() {
         assert_eq!(verdict_kind(&report, Level::Invariant), expect, "seed {seed}\n{text}\n{report:?}");
         counts[usize::from(is_fine)] += 1;
     }
-    assert!(counts.iter().all(|count| *count > 100), "{counts:?}");
+    assert_coverage!(counts.iter().all(|count| *count > 100), "{counts:?}");
 }
 
 // ---- sessions
@@ -288,7 +289,7 @@ fn permutations(count: usize) -> Vec<Vec<usize>> {
 #[test]
 fn sessions_never_contradict_the_definition() {
     let mut counts = [[0; 3]; 2];
-    for seed in 0..1500 {
+    for seed in seeds(1500) {
         let mut rng = Rng::new(seed);
         let mut next = 0;
         let text = random(
@@ -325,7 +326,7 @@ fn sessions_never_contradict_the_definition() {
             assert_ne!(verdict_kind(&growing, level), VerdictKind::Unknown, "seed {seed}\n{text}");
         }
     }
-    assert!(counts.iter().flatten().all(|count| *count > 20), "{counts:?}");
+    assert_coverage!(counts.iter().flatten().all(|count| *count > 20), "{counts:?}");
 }
 
 #[test]

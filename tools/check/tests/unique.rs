@@ -6,6 +6,7 @@ use quorate_check::limits::Budget;
 use quorate_check::linear::unique;
 use quorate_check::model::{Access, Calls, Discipline, Item, Model, UnsupportedOp};
 use quorate_check::verdict::{Refutation, Relation, Verdict, Violation, Witness};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 
 /// Calls and results for all disciplines.
@@ -310,7 +311,7 @@ fn agree(discipline: Discipline) {
     let mut violated = 0;
     let mut declined = 0;
     // Regression test: for seed 16,023, a register's violation named operations that did not contradict each other.
-    for seed in (0..SEEDS).chain([16_023]) {
+    for seed in seeds(SEEDS).chain([16_023]) {
         let mut rng = Rng::new(seed);
         let count = if rng.chance(1, 8) { rng.between(1, 4) } else { rng.between(6, 8) } as usize;
         let items = generate(discipline, &mut rng, count);
@@ -333,7 +334,7 @@ fn agree(discipline: Discipline) {
         }
     }
     let counts = format!("{discipline:?}: {held} held, {violated} violated, {declined} declined");
-    assert!(held > SEEDS / 5 && violated > SEEDS / 5 && declined < SEEDS / 4, "{counts}");
+    assert_coverage!(held > SEEDS / 5 && violated > SEEDS / 5 && declined < SEEDS / 4, "{counts}");
 }
 
 #[test]

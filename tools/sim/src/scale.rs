@@ -280,10 +280,11 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::{Options, run};
+    use quorate_testkit::seeds;
 
     #[test]
     fn nodes_with_different_numbers_of_lanes_become_idle_and_survive_a_zone() {
-        for seed in 0..3 {
+        for seed in seeds(3) {
             let figures = run(Options { nodes: 9, shards: 60, lanes_max: 8, seed }).unwrap();
             assert!(figures.recovery.as_millis() < 1_000, "{figures:?}");
         }

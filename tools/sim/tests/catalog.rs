@@ -4,6 +4,7 @@ use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::scenario::{ChangeKind, Keyspace, KeyspaceChange};
 use quorate_sim::shrink::{self, Options};
 use quorate_sim::{Invariant, Scenario, Violation, run};
+use quorate_testkit::seeds;
 use quorate_types::Time;
 
 /// One keyspace from its creation to its successor. Of the calls, the first, the third and the last are refused.
@@ -63,7 +64,7 @@ fn only_keyspaces_of_the_scenario_can_change() {
 
 #[test]
 fn guarantees_hold_while_keyspaces_change() {
-    for seed in 0..8 {
+    for seed in seeds(8) {
         let redis = Some(seed % 2 == 0);
         let leaderless = Some(seed % 2 == 1);
         let options = DrawOptions { redis, leaderless, catalog: Some(true), ..DrawOptions::default() };

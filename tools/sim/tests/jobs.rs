@@ -8,6 +8,7 @@ use quorate_sim::scenario::{
     Target,
 };
 use quorate_sim::{bugs, run};
+use quorate_testkit::seeds;
 use quorate_types::Bug;
 
 pub const CASES: [Case; 4] = [
@@ -111,7 +112,7 @@ fn without_faults_each_conversion_succeeds_and_no_request_fails() {
 
 #[test]
 fn jobs_under_random_faults_violate_nothing() {
-    for seed in 0..4 {
+    for seed in seeds(4) {
         let outcome = run(&draw(seed, &DrawOptions { jobs: true, ..DrawOptions::default() }), false);
         assert_eq!(outcome.violation, None, "quorate sim --jobs --seed {seed}");
     }

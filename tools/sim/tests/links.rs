@@ -3,17 +3,16 @@
 use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::scenario::{ApiCall, Direction, Fault, FaultKind, Operation, Scenario, Settings, Target};
 use quorate_sim::{Invariant, run};
+use quorate_testkit::seeds;
 
 fn with_broken_link(seed: u64) -> Scenario {
     draw(seed, &DrawOptions { broken_link: Some(true), ..DrawOptions::default() })
 }
 
-/// `SEEDS=1000` runs more seeds.
 #[test]
 fn clients_are_served_soon_after_a_link_breaks() {
-    let seeds = std::env::var("SEEDS").map_or(4, |seeds| seeds.parse().expect("a number"));
     let violation = |seed| Some(format!("seed {seed}: {}", run(&with_broken_link(seed), false).violation?));
-    assert_eq!((0..seeds).filter_map(violation).collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(seeds(4).filter_map(violation).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]

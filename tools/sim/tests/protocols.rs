@@ -3,18 +3,18 @@
 //!
 //! By default, a bug runs with the seed that found it last (`tests/protocol_bugs.txt`). With `UPDATE=1`, the test
 //! searches for each bug from seed 0 on, writes these seeds, and prints the table for `docs/internals/testing.md`.
-//! `PROTOCOL_SEEDS=100000` sets the number of seeds that must hold for each protocol.
 
 use quorate_sim::campaign::{self, Plan};
 use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::protocols::{Bug, Protocol};
 use quorate_sim::trace::Explanation;
 use quorate_sim::{Invariant, Scenario, Violation, compare, explain, run};
+use quorate_testkit::seeds;
 use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Instant;
 
-const DEFAULT_SEEDS: u64 = 500;
+const SEEDS: u64 = 500;
 /// Every bug is found within this many seeds.
 const LIMIT: u64 = 5_000;
 
@@ -39,19 +39,17 @@ fn file(path: &str) -> PathBuf {
 
 #[test]
 fn every_protocol_holds() {
-    let seeds =
-        std::env::var("PROTOCOL_SEEDS").map_or(DEFAULT_SEEDS, |seeds| seeds.parse().expect("a number"));
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     for protocol in Protocol::ALL {
         let started = Instant::now();
-        let plan = Plan { seeds: 0..seeds, threads, max_failures: 1 };
+        let plan = Plan { seeds: seeds(SEEDS), threads, max_failures: 1 };
         let job = |seed| run(&draw(seed, &options(protocol)), false);
         let summary = campaign::run(&plan, &job, &|| false, &|_| {});
         let title = protocol.title();
         let failure =
             summary.failures.first().map(|failure| format!("seed {}: {}", failure.seed, failure.how));
         assert_eq!(failure, None, "{title}");
-        println!("{title}: {seeds} seeds in {} s", started.elapsed().as_secs());
+        println!("{title}: {} seeds in {} s", summary.seeds_run, started.elapsed().as_secs());
     }
 }
 

@@ -3,15 +3,13 @@
 use quorate_sim::draw::{DrawOptions, Workload, draw};
 use quorate_sim::run;
 use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Operation, RedisSettings, Scenario, Settings, Shape};
+use quorate_testkit::seeds;
 
 const KEYS: u64 = 4;
 
-/// `SEEDS=1000` runs more seeds, and `FROM_SEED=1000` others.
 #[test]
 fn stale_reads_keep_their_guarantees_under_faults() {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
-    let first: u64 = number("FROM_SEED", 0);
-    for seed in first..first + number("SEEDS", 4) {
+    for seed in seeds(4) {
         let options = DrawOptions {
             stale_reads: true,
             splits: seed % 4 >= 2,

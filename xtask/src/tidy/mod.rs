@@ -5,6 +5,7 @@
 //! tested with a valid and an invalid example.
 
 mod bodies;
+mod counts;
 mod cycles;
 mod docs;
 mod features;
@@ -49,7 +50,7 @@ impl fmt::Display for Violation {
 
 type Rule = fn(&Tree) -> Vec<Violation>;
 
-const RULES: [(&str, Rule); 12] = [
+const RULES: [(&str, Rule); 13] = [
     ("layers: crates depend only on lower folders", layers::check),
     ("purity: cores do no input or output", purity::check),
     ("cycles: modules do not depend on each other in cycles", cycles::check),
@@ -59,6 +60,7 @@ const RULES: [(&str, Rule); 12] = [
     ("names: every module and type says what it is", names::check),
     ("manifests: one set of lints, all tests run", manifests::check),
     ("features: all tests use one build of each library", features::check),
+    ("counts: one variable scales all random tests", counts::check),
     ("words: no open ends, no private registries", words::check),
     ("docs: paths and commands exist", docs::check),
     ("numbers: documents agree with constants, the README is short", numbers::check),

@@ -7,6 +7,8 @@ use crate::tree::Tree;
 const SELF: &str = "xtask/src/tidy/words.rs";
 /// Markers of unfinished work.
 const OPEN: [&str; 8] = ["TODO", "FIXME", "XXX", "HACK", "todo!(", "unimplemented!(", "dbg!(", "#[ignore"];
+/// The only reason to ignore a test. `cargo xtask ci` runs it nevertheless.
+const SLOW: &str = "#[ignore = \"slow\"]";
 /// Ways to name another registry than the public one.
 const MIRRORS: [&str; 8] = [
     "[source.",
@@ -26,7 +28,8 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
         let is_lock = file.path.ends_with(".lock");
         for (at, line) in file.text.lines().enumerate() {
             let mut report = |what: String| found.push(Violation::new(&file.path, at + 1, what));
-            for word in OPEN.iter().filter(|word| !is_lock && stands_in(line, word)) {
+            let rest = line.replace(SLOW, "");
+            for word in OPEN.iter().filter(|word| !is_lock && stands_in(&rest, word)) {
                 report(format!("`{word}`: finish it, or document the gap for users"));
             }
             for mirror in MIRRORS.iter().filter(|mirror| line.contains(**mirror)) {
@@ -62,6 +65,7 @@ mod tests {
 
     #[test]
     fn finished_work_passes() {
+        assert_eq!(objections("a.rs", "#[ignore = \"slow\"]"), 0);
         assert_eq!(objections("a.rs", "// XXXL is a size; mktemp -d XXXXXX\nlet shacks = HACKS;"), 0);
         assert_eq!(
             objections("Cargo.lock", "source = \"registry+https://github.com/rust-lang/crates.io-index\""),
@@ -74,7 +78,7 @@ mod tests {
         assert_eq!(objections("a.rs", "// TODO: more"), 1);
         assert_eq!(objections("a.rs", "todo!()"), 1);
         assert_eq!(objections("a.md", "FIXME"), 1);
-        assert_eq!(objections("a.rs", "#[ignore = \"slow\"]"), 1);
+        assert_eq!(objections("a.rs", "#[ignore = \"flaky\"]"), 1);
         assert_eq!(objections(".cargo/config.toml", "[source.crates-io]\nreplace-with = \"x\""), 2);
         assert_eq!(objections("Cargo.lock", "source = \"registry+https://example.org/index\""), 1);
     }

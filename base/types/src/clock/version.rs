@@ -182,6 +182,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn merging_and_intersecting_bound_both_sets(a in vectors(), b in vectors()) {
             let mut all = a.clone();

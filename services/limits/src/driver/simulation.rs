@@ -4,6 +4,7 @@ use crate::bugs;
 use crate::driver::RecordStoreLimits;
 use http::Request;
 use quorate_record_store::FaultyRecordStore;
+use quorate_testkit::seeds;
 use quorate_types::bug::missed;
 use quorate_types::{Bytes, Rng};
 use std::sync::Arc;
@@ -54,7 +55,7 @@ fn simulate(seed: u64) {
 
 #[test]
 fn no_process_admits_too_much() {
-    (0..SEEDS).for_each(simulate);
+    seeds(SEEDS).for_each(simulate);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! A database with slow transactions, a receiver that loses responses, and relays that crash.
 
 use super::{Aggregate, Event, Format, GiveUp, Outcome, Removal, Schedule};
+use quorate_testkit::seeds;
 use quorate_types::{Rng, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -156,7 +157,7 @@ impl World {
 
 #[test]
 fn every_event_arrives_in_order() {
-    for seed in 0..500 {
+    for seed in seeds(500) {
         assert!(World::new(seed, Reader::Visible).run(), "seed {seed}");
     }
 }

@@ -4,6 +4,7 @@ use super::{Blocking, DATABASES, Event, TIMEOUT, World, blocking, id};
 use crate::bugs;
 use crate::coordinator::Outcome;
 use crate::record::{Branch, RECORDS};
+use quorate_testkit::seeds;
 use quorate_types::bug::missed;
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ fn simulate(seed: u64) {
 
 #[test]
 fn every_transaction_commits_everywhere_or_nowhere() {
-    (0..SEEDS).for_each(simulate);
+    seeds(SEEDS).for_each(simulate);
 }
 
 #[test]

@@ -413,6 +413,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn damaged_bodies_never_panic(at: prop::sample::Index, byte: u8, len: prop::sample::Index) {
             let mut body = encoded(Stamp::NEVER).to_vec();

@@ -511,7 +511,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2000))]
+        #![proptest_config(quorate_testkit::cases(2000))]
 
         #[test]
         fn merging_is_commutative_associative_and_idempotent(

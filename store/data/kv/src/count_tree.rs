@@ -294,6 +294,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn matches_a_map(steps in prop::collection::vec((0u8..4, 0u16..400, 1u32..9), 1..600), bulk: bool) {
             let mut tree = CountTree::new();

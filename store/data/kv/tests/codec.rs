@@ -19,6 +19,8 @@ fn decoded(command: &[u8]) -> Result<Envelope, DecodeError> {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn commands_round_trip(log_time_ns: u64, command in strategy::command()) {
         let envelope = Envelope { log_time_ns, ..command.into() };

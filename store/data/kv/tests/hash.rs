@@ -90,6 +90,8 @@ fn the_hash_of_the_whole_store_covers_more_than_keys() {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn deleting_compacted_rows_changes_no_hash(
         commands in prop::collection::vec((strategy::command(), 0usize..4), 1..80),

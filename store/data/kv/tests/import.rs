@@ -59,6 +59,8 @@ fn filled(commands: Vec<Command>) -> Kv {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn imported_records_give_the_same_store(commands in prop::collection::vec(strategy::command(), 1..80), cut in 0..30_i64) {
         let was = filled(commands).view();

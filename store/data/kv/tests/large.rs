@@ -6,6 +6,7 @@ use crate::support::apply;
 use crate::support::model::{Pairs, range};
 use quorate_kv::{Command, DeleteRequest, KeyRange, Kv, PutRequest, RangeRequest, verify};
 use quorate_table::{Engine, MemoryEngine};
+use quorate_testkit::seeds;
 use quorate_types::{Bytes, Rng};
 
 fn key(number: u64) -> Bytes {
@@ -48,7 +49,7 @@ fn check_counts(kv: &Kv, exists: &[bool], rng: &mut Rng) {
 #[test]
 fn counts_are_correct_while_pages_split_and_merge() {
     const KEYS: u64 = 1500;
-    for seed in 0..2 {
+    for seed in seeds(2) {
         let mut rng = Rng::new(seed);
         let engine = MemoryEngine::new();
         let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
@@ -110,7 +111,7 @@ fn deleting_everything_in_either_order_leaves_few_pages() {
 #[test]
 fn old_revisions_of_hot_and_other_keys_are_readable() {
     const KEYS: u64 = 300;
-    for seed in 0..2 {
+    for seed in seeds(2) {
         let mut rng = Rng::new(seed);
         let mut kv = crate::support::empty();
         let mut model = crate::support::model::Model::default();

@@ -174,6 +174,8 @@ fn check_view(view: &View, model: &Model) {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn the_machine_matches_the_model(steps in prop::collection::vec(step(), 1..120)) {
         let mut pair = Pair::new();

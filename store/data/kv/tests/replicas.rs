@@ -53,6 +53,8 @@ fn filled(keys: usize) -> Kv {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn batches_and_restarts_do_not_affect_the_rows(
         commands in prop::collection::vec((strategy::command(), 0u64..3, any::<bool>(), any::<bool>()), 1..80),

@@ -1,11 +1,11 @@
 //! Long random runs against a naive model.
 //!
-//! The default run takes a few seeds and well under a second. `QUORATE_RANKING_SEED=7 cargo test -p quorate-ranking
-//! --test all model` runs one seed again; `QUORATE_RANKING_SEEDS=10000` runs many, each over more operations.
+//! `TEST_SEED=7 cargo test -p quorate-ranking --test all model` runs one seed again.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use quorate_ranking::{Ranking, Score};
+use quorate_testkit::seeds;
 use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -256,24 +256,16 @@ struct Named(u64);
 impl Drop for Named {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!(
-                "again: QUORATE_RANKING_SEED={} cargo test -p quorate-ranking --test all model",
-                self.0
-            );
+            eprintln!("again: TEST_SEED={} cargo test -p quorate-ranking --test all model", self.0);
         }
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap())
-}
-
 #[test]
 fn random_runs_agree_with_the_model_and_leave_equal_nodes() {
-    let one = number("QUORATE_RANKING_SEED").map(|seed| seed..seed + 1);
-    let many = number("QUORATE_RANKING_SEEDS");
-    let operations = if one.is_some() || many.is_some() { OPERATIONS * 10 } else { OPERATIONS };
-    for seed in one.unwrap_or(0..many.unwrap_or(SEEDS)) {
+    for seed in seeds(SEEDS) {
+        // Only long campaigns get to the later seeds.
+        let operations = if seed < SEEDS { OPERATIONS } else { OPERATIONS * 10 };
         let _named = Named(seed);
         let ranking = run(seed, operations);
         if seed.is_multiple_of(8) {

@@ -1,6 +1,7 @@
 //! The stored rows follow a ranking, whatever happens between two saves, and the newest generation gets all of them.
 
 use quorate_ranking::{Ranking, Score};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ fn content(ranking: &Ranking) -> Rows {
 #[test]
 fn rows_follow_and_the_newest_generation_gets_all() {
     let mut turns = 0;
-    for seed in 0..40 {
+    for seed in seeds(40) {
         let mut rng = Rng::new(seed);
         let mut ranking = Ranking::new();
         let mut generation = 0;
@@ -67,7 +68,7 @@ fn rows_follow_and_the_newest_generation_gets_all() {
         idle.save(generation, |_, _| ());
         idle.save(generation, |member, _| panic!("{member:?} has not changed"));
     }
-    assert!(turns > 100, "{turns}");
+    assert_coverage!(turns > 100, "{turns}");
 }
 
 #[test]

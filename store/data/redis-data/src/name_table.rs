@@ -284,6 +284,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         /// Compares with a vector whose last element fills gaps, and then undoes everything.
         #[test]
         fn places_are_those_of_a_vector_and_come_back(steps in prop::collection::vec((0..400u16, any::<bool>()), 0..600)) {

@@ -229,6 +229,8 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn effects_round_trip(database: u16, changes in prop::collection::vec(change(), 0..6)) {
         let effects: Vec<_> = changes.into_iter().map(|change| Effect { database, change }).collect();

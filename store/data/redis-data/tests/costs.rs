@@ -7,6 +7,7 @@ use quorate_redis_data::{
 };
 use quorate_resp::Reply;
 use quorate_table::{Batch, MemoryTables, Tables};
+use quorate_testkit::seeds;
 use quorate_types::Rng;
 
 fn run(dataset: &mut Dataset, line: &str) -> Reply {
@@ -76,7 +77,7 @@ fn a_bit_writes_one_segment() {
 #[test]
 fn long_strings_and_lists_survive_undos_and_restarts() {
     let numbers = (990..1400).map(|number: u32| number.to_string()).collect::<Vec<_>>().join(" ");
-    for seed in 0..20 {
+    for seed in seeds(20) {
         let mut rng = Rng::new(seed);
         let mut tables = MemoryTables::new();
         let mut dataset = Dataset::new(1);

@@ -86,6 +86,8 @@ fn with_ties_by_time_a_leaderboard_is_in_one_shard() {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn players_are_ranked_as_declared(
         merge in prop::sample::select(vec!["max", "min", "sum", "last"]),

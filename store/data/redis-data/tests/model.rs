@@ -68,6 +68,8 @@ fn name() -> impl Strategy<Value = String> {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn a_string_is_its_bytes(steps in prop::collection::vec((0..4u8, "[a-c]{0,4}", 0..8usize, -6..6i64), 1..30)) {
         let mut sut = Sut::new();

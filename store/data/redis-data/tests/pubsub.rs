@@ -147,7 +147,7 @@ impl Cluster {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(quorate_testkit::cases(64))]
 
     #[test]
     fn after_faults_all_nodes_know_all_subscribers(seed: u64) {

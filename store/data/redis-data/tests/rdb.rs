@@ -195,6 +195,8 @@ fn restore_names_a_type_that_quorate_lacks() {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn what_is_written_is_read_again(
         values in vec((value(), any::<Option<i64>>()), 0..8),

@@ -8,6 +8,7 @@ use quorate_redis_data::{
 };
 use quorate_redis_oracle::{Step, sequence};
 use quorate_resp::Reply;
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::codec::Reader;
 use quorate_types::{Rng, StateHash};
 
@@ -86,14 +87,14 @@ fn followers_are_equal() {
 
 #[test]
 fn a_seed_decides_all() {
-    (0..50).for_each(|seed| assert_eq!(run(seed), run(seed), "seed {seed}"));
+    seeds(50).for_each(|seed| assert_eq!(run(seed), run(seed), "seed {seed}"));
 }
 
 /// Effects are idempotent, except those that shift a list or move a value to another key.
 #[test]
 fn effects_can_be_repeated() {
     let mut repeated = 0;
-    for seed in 0..SEQUENCES {
+    for seed in seeds(SEQUENCES) {
         let mut dataset = Dataset::new(2);
         for step in sequence(seed) {
             let Step::One(args) = step else { continue };
@@ -117,5 +118,5 @@ fn effects_can_be_repeated() {
             }
         }
     }
-    assert!(repeated > 500, "{repeated}");
+    assert_coverage!(repeated > 500, "{repeated}");
 }

@@ -6,6 +6,7 @@ use quorate_redis_data::{Command, Dataset, Effect, TABLES, UnixMs};
 use quorate_redis_oracle::{Step, sequence};
 use quorate_resp::Reply;
 use quorate_table::{Batch, Direction, MemoryTables, Read, Tables};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::{Bytes, Rng};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -95,7 +96,7 @@ impl Follower {
 
 #[test]
 fn a_dataset_survives_a_restart() {
-    for seed in 0..25 {
+    for seed in seeds(25) {
         let mut leader = Dataset::new(2);
         let mut follower = Follower::new();
         let mut rng = Rng::new(seed);
@@ -115,7 +116,7 @@ fn a_dataset_survives_a_restart() {
 
 #[test]
 fn small_values_keep_their_order() {
-    for seed in 0..100 {
+    for seed in seeds(100) {
         let mut dataset = Dataset::new(2);
         let mut tables = MemoryTables::new();
         let mut rng = Rng::new(seed);
@@ -165,7 +166,7 @@ fn live_rows_survive_when_old_pages_are_freed_one_by_one() {
 
 fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
     let mut turned = 0;
-    for seed in 0..4 {
+    for seed in seeds(4) {
         let mut dataset = Dataset::new(2);
         let mut tables = MemoryTables::new();
         let mut rng = Rng::new(seed);
@@ -209,7 +210,7 @@ fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
         turned += u64::from(numbers.min() > Some(vec![0; 8]));
         assert!(row_count(&tables) < 600, "{}", row_count(&tables));
     }
-    assert_eq!(turned, 4, "the first pages are gone");
+    assert_coverage!(turned == 4, "the first pages are gone");
 }
 
 /// A collection that is written all the time is never old itself, but its unchanged parts must still be rewritten.

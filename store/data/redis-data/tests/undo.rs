@@ -5,6 +5,7 @@
 use quorate_redis_data::{Command, Dataset, Evaluated, Outcome, Savepoint, Transaction, UnixMs};
 use quorate_redis_oracle::{Step, sequence};
 use quorate_table::{Batch, MemoryTables, Tables};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 
 /// Evaluates one step. Invalid commands are skipped.
@@ -58,7 +59,7 @@ impl Pair {
 #[test]
 fn a_rollback_leaves_no_trace() {
     let mut returns = 0;
-    for seed in 0..120 {
+    for seed in seeds(120) {
         let mut pair = Pair::new();
         let mut rng = Rng::new(seed);
         let mut copy: Option<Dataset> = None;
@@ -77,13 +78,13 @@ fn a_rollback_leaves_no_trace() {
             }
         }
     }
-    assert!(returns > 100, "{returns}");
+    assert_coverage!(returns > 100, "{returns}");
 }
 
 #[test]
 fn large_collections_come_back() {
     let mut returns = 0;
-    for seed in 0..25 {
+    for seed in seeds(25) {
         let mut pair = Pair::new();
         let mut rng = Rng::new(seed);
         let mut copy: Option<Dataset> = None;
@@ -102,7 +103,7 @@ fn large_collections_come_back() {
             }
         }
     }
-    assert!(returns > 100, "{returns}");
+    assert_coverage!(returns > 100, "{returns}");
 }
 
 #[test]
@@ -132,7 +133,7 @@ fn commands(seed: u64, rng: &mut Rng) -> Vec<Command> {
 #[test]
 fn the_next_rows_correct_those_of_undone_effects() {
     let mut corrections = 0;
-    for seed in 0..160 {
+    for seed in seeds(160) {
         let mut rng = Rng::new(seed);
         let mut dataset = Pair::new().dataset;
         let mut tables = MemoryTables::new();
@@ -160,13 +161,13 @@ fn the_next_rows_correct_those_of_undone_effects() {
             assert_eq!(loaded.state_hash(), dataset.state_hash(), "seed {seed}: {round:?}");
         }
     }
-    assert!(corrections > 200, "{corrections}");
+    assert_coverage!(corrections > 200, "{corrections}");
 }
 
 #[test]
 fn an_allowance_changes_no_result_without_saying_so() {
     let mut exceeded = 0;
-    for seed in 0..40 {
+    for seed in seeds(40) {
         let mut rng = Rng::new(seed);
         let mut dataset = Pair::new().dataset;
         for command in commands(seed, &mut rng) {
@@ -181,7 +182,7 @@ fn an_allowance_changes_no_result_without_saying_so() {
             exceeded += usize::from(is_exceeded);
         }
     }
-    assert!(exceeded > 200, "{exceeded}");
+    assert_coverage!(exceeded > 200, "{exceeded}");
 }
 
 #[test]

@@ -164,6 +164,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn any_pairs_come_out_sorted(
             pairs in prop::collection::vec((prop::collection::vec(0..4_u8, 0..5), prop::collection::vec(any::<u8>(), 0..40)), 0..200),

@@ -159,7 +159,7 @@ fn buckets() -> impl Strategy<Value = Buckets> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(60))]
+    #![proptest_config(quorate_testkit::cases(60))]
 
     #[test]
     fn any_buckets_come_back(buckets in buckets()) {

@@ -12,6 +12,7 @@ use quorate_redis_data::{Command, DATABASES_DEFAULT, Dataset, LocalExport, UnixM
 use quorate_redis_oracle::{Step, sequence};
 use quorate_resp::Reply;
 use quorate_table::MemoryTables;
+use quorate_testkit::seeds;
 use quorate_types::{Bytes, Dot, NodeId, ReplicaId, Rng};
 use std::collections::BTreeMap;
 
@@ -129,7 +130,7 @@ fn read_dump(dump: &[u8], into: &mut DumpReader) -> Result<(), String> {
 
 #[test]
 fn a_backup_and_a_dump_file_bring_each_state_back() {
-    for seed in 0..SEQUENCES {
+    for seed in seeds(SEQUENCES) {
         let source = state(seed);
         let backup = stored(&source, &|_, _| true);
         assert_eq!(
@@ -151,7 +152,7 @@ fn a_backup_and_a_dump_file_bring_each_state_back() {
 /// A copy and an import take this way.
 #[test]
 fn an_export_follows_each_change() {
-    for seed in 0..SEQUENCES {
+    for seed in seeds(SEQUENCES) {
         let mut source = Dataset::new(DATABASES_DEFAULT);
         let mut destination = source.clone();
         let mut export = LocalExport::begin(&mut source);
@@ -178,7 +179,7 @@ fn an_export_follows_each_change() {
 #[test]
 fn a_keyspace_without_a_leader_gets_all_that_it_can_hold() {
     let target = Target { has_leader: false, is_sharded: false };
-    for seed in 0..SEQUENCES {
+    for seed in seeds(SEQUENCES) {
         let source = state(seed);
         let fits = |database, key: &[u8]| {
             source.obstacle(target, database, source.get(database, key).unwrap()).is_none()

@@ -103,7 +103,7 @@ fn same_response(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(8))]
+    #![proptest_config(quorate_testkit::cases(8))]
 
     #[test]
     fn equal_to_memory(ops in prop::collection::vec(op(), 1..80)) {

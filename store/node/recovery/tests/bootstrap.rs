@@ -5,6 +5,7 @@
 use quorate_recovery::{Bootstrap, Registration};
 use quorate_storage::disk::Survivors;
 use quorate_storage::{BootstrapRecord, DataDir, Disk, FaultyDisk, Identity};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::{ClusterId, DirectoryId, NodeId, Rng};
 use std::path::Path;
 use std::sync::Arc;
@@ -121,7 +122,7 @@ impl Cluster {
 fn no_member_participates_with_a_second_directory() {
     let mut completed = 0;
     let mut refused = 0;
-    for seed in 0..200 {
+    for seed in seeds(200) {
         let mut cluster = Cluster::new(seed * 1000);
         for _ in 0..200 {
             let at = cluster.rng.below(3) as usize;
@@ -138,7 +139,7 @@ fn no_member_participates_with_a_second_directory() {
         }
         completed += cluster.completed;
     }
-    assert!(completed > 50 && refused > 50, "{completed} were completed, {refused} were rejected");
+    assert_coverage!(completed > 50 && refused > 50, "{completed} were completed, {refused} were rejected");
 }
 
 #[test]

@@ -141,6 +141,8 @@ fn message() -> impl Strategy<Value = Message> {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn decoded_messages_are_equal_to_the_original(message in message()) {
         let bytes = message.encoded();

@@ -78,6 +78,8 @@ fn moving() -> Placement {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     #[test]
     fn messages_survive_the_wire(message in message()) {
         prop_assert_eq!(decode(message.encoded()), Ok(message));

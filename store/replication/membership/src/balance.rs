@@ -158,6 +158,7 @@ impl ClusterMetadata {
 mod tests {
     use crate::catalog_rules::tests::declare;
     use crate::{ClusterMetadata, Member, MemberCommand, Usage};
+    use quorate_testkit::{assert_coverage, seeds};
     use quorate_types::{GroupId, NodeId, Rng};
     use std::collections::BTreeSet;
 
@@ -210,7 +211,7 @@ mod tests {
     #[test]
     fn the_fullest_member_stays_near_the_average() {
         let mut fullest_by_count = 0;
-        for seed in 0..24 {
+        for seed in seeds(24) {
             let mut rng = Rng::new(seed);
             let regions = 1 + seed % 2 * 2;
             let (keyspaces, shards) = [(1, 16), (16, 1), (4, 8)][seed as usize % 3];
@@ -227,7 +228,7 @@ mod tests {
             }
             assert_eq!(ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())), Ok(list));
         }
-        assert!(fullest_by_count > 150);
+        assert_coverage!(fullest_by_count > 150);
     }
 
     #[test]

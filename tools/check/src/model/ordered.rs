@@ -235,12 +235,13 @@ impl<K: Clone + Ord + Hash, V: Clone + Hash> FromIterator<(K, V)> for Ordered<K,
 #[cfg(test)]
 mod tests {
     use super::Ordered;
+    use quorate_testkit::seeds;
     use quorate_types::Rng;
     use std::collections::BTreeMap;
 
     #[test]
     fn it_behaves_like_a_sorted_map() {
-        for seed in 0..20 {
+        for seed in seeds(20) {
             let mut rng = Rng::new(seed);
             let mut map = Ordered::<u32, u64>::default();
             let mut naive = BTreeMap::new();

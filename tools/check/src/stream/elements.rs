@@ -142,13 +142,14 @@ mod tests {
     use super::{Elements, RUN_BYTES};
     use crate::history::Value;
     use crate::limits::Budget;
+    use quorate_testkit::seeds;
     use quorate_types::Rng;
     use std::collections::BTreeSet;
 
     #[test]
     fn agrees_with_a_plain_set() {
         let budget = Budget::unlimited();
-        for seed in 0..200 {
+        for seed in seeds(200) {
             let mut rng = Rng::new(seed);
             let mut elements = Elements::new(&budget);
             let mut plain = BTreeSet::new();

@@ -1,7 +1,7 @@
 //! Checks generated histories with all checkers: correct ones hold, every proof is confirmed or at least not refuted,
 //! added faults are found, and neither names nor the order of events matter.
 //!
-//! A failing test prints its seed. `JUDGE_SEED=n cargo test -p quorate-check generated` runs only this seed.
+//! A failing test prints its seed. `TEST_SEED=n cargo test -p quorate-check generated` runs only this seed.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -21,16 +21,7 @@ use quorate_check::model::Kind;
 use quorate_check::subject::Subject;
 use quorate_check::txn;
 use quorate_check::verdict::{Cause, Report, Verdict, VerdictKind};
-
-fn seeds(count: u64) -> std::ops::Range<u64> {
-    match std::env::var("JUDGE_SEED") {
-        Ok(seed) => {
-            let seed = seed.parse().expect("JUDGE_SEED is a number");
-            seed..seed + 1
-        }
-        Err(_) => 0..count,
-    }
-}
+use quorate_testkit::{assert_coverage, seeds};
 
 fn judge(history: &History, subject: Subject) -> Report {
     let settings = Settings { level: None, allowance: &Unlimited, runner: &InTurn };
@@ -94,7 +85,7 @@ fn mutated_histories_get_verdicts_with_proofs() {
             confirm(&history, Subject::Objects(kind), &report, seed);
         }
     }
-    assert!(std::env::var("JUDGE_SEED").is_ok() || violated > 100, "only {violated} were violated");
+    assert_coverage!(violated > 100, "only {violated} were violated");
 }
 
 #[test]
@@ -228,7 +219,7 @@ fn limits_cause_unknown_verdicts_but_no_wrong_ones() {
             }
         }
     }
-    assert!(unknown > 0, "the limits were never reached");
+    assert_coverage!(unknown > 0, "the limits were never reached");
 }
 
 /// Why a history of one register or of transactions violates a level.

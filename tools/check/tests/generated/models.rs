@@ -4,6 +4,7 @@ use super::generate::{Objects, Rng, mutate, objects};
 use quorate_check::history::{History, Outcome};
 use quorate_check::limits::Budget;
 use quorate_check::model::{Calls, Item, Kind, States};
+use quorate_testkit::{assert_coverage, seeds};
 use std::collections::BTreeSet;
 
 fn parse(kind: Kind, history: &History) -> Calls {
@@ -59,7 +60,7 @@ fn histories_of_one_client_are_legal_unless_results_are_changed() {
     for kind in Kind::ALL {
         let mut spoiled = 0;
         let mut found = 0;
-        for seed in 0..60 {
+        for seed in seeds(60) {
             for (keys, domain) in [(1, 0), (3, 3)] {
                 let options = Objects { processes: 1, keys, domain, ..Objects::new(kind, seed) };
                 let history = objects(&options);
@@ -72,7 +73,7 @@ fn histories_of_one_client_are_legal_unless_results_are_changed() {
             }
         }
         // Some changed results are valid too: among equal priorities, any element may be removed.
-        assert!(spoiled >= 60 && found * 100 >= spoiled * 90, "{kind}: {found} of {spoiled}");
+        assert_coverage!(spoiled >= 60 && found * 100 >= spoiled * 90, "{kind}: {found} of {spoiled}");
     }
 }
 
@@ -80,7 +81,7 @@ fn histories_of_one_client_are_legal_unless_results_are_changed() {
 fn histories_of_concurrent_clients_are_linearizable() {
     for kind in Kind::ALL {
         let mut found = 0;
-        for seed in 0..20 {
+        for seed in seeds(20) {
             for (keys, domain) in [(1, 0), (2, 3)] {
                 let options = Objects {
                     ops: 24,
@@ -98,14 +99,14 @@ fn histories_of_concurrent_clients_are_linearizable() {
                 found += usize::from(!is_linearizable(kind, &bad));
             }
         }
-        assert!(found >= 10, "{kind}: only {found} of 40");
+        assert_coverage!(found >= 10, "{kind}: only {found} of 40");
     }
 }
 
 #[test]
 fn calls_with_unknown_outcome_are_legal_in_every_state() {
     for kind in Kind::ALL {
-        for seed in 0..5 {
+        for seed in seeds(5) {
             let history = objects(&Objects { ops: 40, domain: 4, ..Objects::new(kind, seed) });
             let Calls { model, items } = parse(kind, &history);
             let object = items.first().map(|item| model.object(item.call));

@@ -7,6 +7,7 @@ use quorate_check::limits::Budget;
 use quorate_check::txn;
 use quorate_check::verdict::{Report, Verdict, VerdictKind};
 use quorate_check::workload::{self, Bank, SetFull, Workload};
+use quorate_testkit::seeds;
 
 /// A client's operation with its call and return times.
 struct Operation<'a>(&'a str, &'a str, Value, Value, Outcome, i64, i64);
@@ -249,7 +250,7 @@ fn random(rng: &mut Rng, ops: usize, draw: impl Fn(&mut Rng) -> (&'static str, V
 
 #[test]
 fn counter_bounds_are_those_of_the_definition() {
-    for seed in 0..200 {
+    for seed in seeds(200) {
         let mut rng = Rng::new(seed);
         let history = random(&mut rng, 14, |rng| match rng.below(2) {
             0 => ("add", int(rng.below(7) as i64 - 2), NIL),
@@ -282,7 +283,7 @@ fn counter_bounds_are_those_of_the_definition() {
 
 #[test]
 fn set_full_counts_what_the_definition_says() {
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let mut rng = Rng::new(seed);
         let history = random(&mut rng, 14, |rng| match rng.below(2) {
             0 => ("add", int(rng.below(5) as i64), NIL),
@@ -329,7 +330,7 @@ fn set_full_counts_what_the_definition_says() {
 
 #[test]
 fn forks_are_found_as_by_comparing_all_pairs() {
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let mut rng = Rng::new(seed);
         let mut ops = vec![write(0), write(1), write(2)];
         for _ in 0..4 {
@@ -353,7 +354,7 @@ fn forks_are_found_as_by_comparing_all_pairs() {
 
 #[test]
 fn queue_figures_are_those_of_multisets() {
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let mut rng = Rng::new(seed);
         let history = random(&mut rng, 14, |rng| match rng.below(8) {
             0..4 => ("enqueue", int(rng.below(6) as i64), NIL),

@@ -13,6 +13,7 @@ use quorate_check::limits::Budget;
 use quorate_check::model::{Calls, Kind, Model, Queue, Register, Stack};
 use quorate_check::order::{ORDER_LEVELS, decide};
 use quorate_check::verdict::{Refutation, Verdict, VerdictKind, Witness};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 use reference::Tiny;
 use std::collections::BTreeMap;
@@ -189,7 +190,7 @@ fn many<M: Model>(
     let relations: Vec<_> =
         shapes.iter().map(|shape| reference::partial_orders(&session_order(shape))).collect();
     let mut tally = BTreeMap::new();
-    for seed in 0..count {
+    for seed in seeds(count) {
         let mut rng = Rng::new(seed);
         let at = rng.below(shapes.len() as u64) as usize;
         let lines = draw(&mut rng, shapes[at]);
@@ -205,10 +206,10 @@ fn many<M: Model>(
 fn unique_registers_agree_with_the_definitions() {
     let tally = many(&Register::default(), 2000, &SHAPES, registers);
     for level in ORDER_LEVELS {
-        assert!(tally[&(level, VerdictKind::Holds)] > 50, "{tally:?}");
+        assert_coverage!(tally[&(level, VerdictKind::Holds)] > 50, "{tally:?}");
         // Single reads reveal little about the order of writes; the tests with sets cover this level.
         if level != Level::MonotonicWrites {
-            assert!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
+            assert_coverage!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
         }
     }
 }
@@ -217,8 +218,8 @@ fn unique_registers_agree_with_the_definitions() {
 fn counters_agree_with_the_definitions() {
     let tally = many(&Totals, 300, &SHAPES[..2], totals);
     for level in ORDER_LEVELS {
-        assert!(tally[&(level, VerdictKind::Holds)] > 20, "{tally:?}");
-        assert!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
+        assert_coverage!(tally[&(level, VerdictKind::Holds)] > 20, "{tally:?}");
+        assert_coverage!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
     }
 }
 
@@ -247,8 +248,8 @@ fn elements(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
 fn sets_agree_with_the_definitions() {
     let tally = many(&Elements, 800, &SHAPES, elements);
     for level in ORDER_LEVELS {
-        assert!(tally[&(level, VerdictKind::Holds)] > 20, "{tally:?}");
-        assert!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
+        assert_coverage!(tally[&(level, VerdictKind::Holds)] > 20, "{tally:?}");
+        assert_coverage!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
     }
 }
 
@@ -261,7 +262,7 @@ fn verdict_kinds(lines: &[Line]) -> Vec<VerdictKind> {
 
 #[test]
 fn names_and_the_order_of_sessions_do_not_matter() {
-    for seed in 0..1000 {
+    for seed in seeds(1000) {
         let mut rng = Rng::new(seed);
         let shape = SHAPES[rng.below(SHAPES.len() as u64) as usize];
         let lines = registers(&mut rng, shape);
@@ -345,7 +346,7 @@ fn replicas(rng: &mut Rng, count: usize) -> Vec<Line> {
 #[test]
 fn graphs_agree_with_searches_on_longer_histories() {
     let mut tally: BTreeMap<(Level, VerdictKind), u32> = BTreeMap::new();
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let mut rng = Rng::new(seed);
         let history = history(&replicas(&mut rng, 20));
         let calls = Kind::Register.parse(&history).unwrap();
@@ -369,7 +370,7 @@ fn graphs_agree_with_searches_on_longer_histories() {
     }
     for level in [Level::Sequential, Level::CausalMemory, Level::CausalConvergence, Level::Pram] {
         for verdict_kind in [VerdictKind::Holds, VerdictKind::Violated] {
-            assert!(tally.get(&(level, verdict_kind)).is_some_and(|count| *count > 20), "{tally:?}");
+            assert_coverage!(tally.get(&(level, verdict_kind)).is_some_and(|count| *count > 20), "{tally:?}");
         }
     }
 }
@@ -395,8 +396,8 @@ fn compare_and_set(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
 fn compare_and_set_agrees_with_the_definitions() {
     let tally = many(&Register::default(), 300, &SHAPES, compare_and_set);
     for level in ORDER_LEVELS {
-        assert!(tally[&(level, VerdictKind::Holds)] > 20, "{tally:?}");
-        assert!(tally[&(level, VerdictKind::Violated)] > 5, "{tally:?}");
+        assert_coverage!(tally[&(level, VerdictKind::Holds)] > 20, "{tally:?}");
+        assert_coverage!(tally[&(level, VerdictKind::Violated)] > 5, "{tally:?}");
     }
 }
 
@@ -426,7 +427,7 @@ fn queues_and_stacks_agree_with_the_definitions() {
     let queues = many(&Queue::default(), 300, &SHAPES[..2], draw(["enqueue", "dequeue"]));
     let stacks = many(&Stack::default(), 300, &SHAPES[..2], draw(["push", "pop"]));
     for (level, tally) in ORDER_LEVELS.iter().flat_map(|level| [(level, &queues), (level, &stacks)]) {
-        assert!(tally[&(*level, VerdictKind::Holds)] > 20, "{tally:?}");
-        assert!(tally[&(*level, VerdictKind::Violated)] > 20, "{tally:?}");
+        assert_coverage!(tally[&(*level, VerdictKind::Holds)] > 20, "{tally:?}");
+        assert_coverage!(tally[&(*level, VerdictKind::Violated)] > 20, "{tally:?}");
     }
 }

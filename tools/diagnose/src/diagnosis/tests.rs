@@ -3,6 +3,7 @@
 use super::{Diagnosis, Unknown, diagnose};
 use crate::span::{Span, Spans};
 use crate::{Metrics, Onset};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 
 const MS: u64 = 1_000_000;
@@ -156,7 +157,7 @@ fn without_evidence_there_is_no_answer() {
 fn noise_hides_no_cause_and_is_none() {
     const CASES: u64 = 40;
     let mut right = 0;
-    for seed in 0..CASES {
+    for seed in seeds(CASES) {
         let mut rng = Rng::new(seed);
         let service = rng.below(SERVICES.len() as u64);
         let from = rng.between(8_000, 15_000);
@@ -172,7 +173,7 @@ fn noise_hides_no_cause_and_is_none() {
         let healthy = Shop::diagnose_with(Some(rng), Fault::None, 0, 0);
         assert_eq!(healthy, Err(Unknown::Healthy), "seed {seed}");
     }
-    assert!(right * 100 >= CASES * 95, "{right} of {CASES} causes came first");
+    assert_coverage!(right * 100 >= CASES * 95, "{right} of {CASES} causes came first");
 }
 
 /// A sample each second for half a minute. Its value, or the rate of a counter, is `high` in `during`.

@@ -135,6 +135,7 @@ fn check(transactions: &[Transaction]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::{Run, beyond_bound, within_bound, without_wait};
+    use quorate_testkit::seeds;
 
     fn misordered(simulate: fn(u64) -> Run) -> usize {
         (0..2_000)
@@ -145,7 +146,7 @@ mod tests {
 
     #[test]
     fn the_wait_orders_transactions_while_the_clocks_keep_their_bound() {
-        assert_eq!((0..2_000).find(|seed| within_bound(*seed).violation.is_some()), None);
+        assert_eq!(seeds(2_000).find(|seed| within_bound(*seed).violation.is_some()), None);
         assert!(misordered(without_wait) > 200, "the same clocks need the wait");
     }
 

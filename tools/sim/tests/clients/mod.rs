@@ -10,6 +10,7 @@ use quorate_sim::client::{Clients, Guarantee, Histories, RequestKind};
 use quorate_sim::judge::{Judged, judge};
 use quorate_sim::scenario::{ApiCall, Operation};
 use quorate_sim::trace::CallOutcome::{self, Done, Failed};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 use std::time::Duration;
 
@@ -126,7 +127,7 @@ fn every_call_returns_its_result() {
 fn concurrent_transactions_conflict() {
     let by = |client, call| Operation { at_us: 0, client, node: 1, call };
     let mut both = 0;
-    for seed in 0..20 {
+    for seed in seeds(20) {
         let operations = vec![by(1, transact(&[1], &[(1, 1)])), by(2, transact(&[1], &[(1, 2)]))];
         let (world, histories) = run(operations, GOOD, seed);
         let failed = world.ends().iter().filter(|(_, outcome, _)| *outcome == Failed).count();
@@ -134,7 +135,7 @@ fn concurrent_transactions_conflict() {
         both += 1 - failed;
         assert_eq!(judge(&histories), Judged::default());
     }
-    assert!((1..20).contains(&both), "some are concurrent, some are not: {both}");
+    assert_coverage!((1..20).contains(&both), "some are concurrent, some are not: {both}");
 }
 
 #[test]
@@ -190,7 +191,7 @@ fn timeouts_do_not_depend_on_other_operations() {
 #[test]
 fn unknown_results_cause_no_false_alarms() {
     let mut unknown = 0;
-    for seed in 0..500 {
+    for seed in seeds(500) {
         let doubt = [0, 5, 30][seed as usize % 3];
         let manners = Manners { doubt, breaks_ms: 15 + seed % 50, ..GOOD };
         let (world, histories) = run(random(seed, 60, 5), manners, seed);
@@ -198,13 +199,13 @@ fn unknown_results_cause_no_false_alarms() {
         assert_eq!(world.ends().len(), 60, "every call ends");
         assert_eq!(judge(&histories), Judged::default(), "seed {seed}");
     }
-    assert!(unknown > 500, "{unknown}");
+    assert_coverage!(unknown > 500, "{unknown}");
 }
 
 #[test]
 fn clients_with_numbered_writes_learn_the_results() {
     let mut unknown = [0, 0];
-    for seed in 0..200 {
+    for seed in seeds(200) {
         let manners = Manners { doubt: 30, ..GOOD };
         for (numbered, count) in [false, true].into_iter().zip(&mut unknown) {
             let run = if numbered { run_numbered } else { run };
@@ -215,7 +216,7 @@ fn clients_with_numbered_writes_learn_the_results() {
         }
     }
     // The remaining ones: an error from a later attempt says nothing about earlier ones, and watches have no numbers.
-    assert!(unknown[0] > 500 && 10 * unknown[1] < unknown[0], "{unknown:?}");
+    assert_coverage!(unknown[0] > 500 && 10 * unknown[1] < unknown[0], "{unknown:?}");
 }
 
 #[test]

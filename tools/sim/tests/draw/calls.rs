@@ -5,6 +5,7 @@ use quorate_node::declaration::Durability;
 use quorate_sim::Scenario;
 use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
 use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Keyspace, Shape, Target};
+use quorate_testkit::{assert_coverage, seeds};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The calls that a workload can contain in a keyspace.
@@ -58,7 +59,7 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
     let mut levels = BTreeSet::new();
     let mut right = 0;
     let mut from_memory = 0;
-    for seed in 0..200 {
+    for seed in seeds(200) {
         let scenario =
             draw(seed, &DrawOptions { redis: Some(true), new_members: Some(0), ..DrawOptions::default() });
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
@@ -83,9 +84,9 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
     let comes =
         |seed| draw(seed, &DrawOptions { redis: Some(true), ..DrawOptions::default() }).new_members > 0;
     assert!((0..200).any(comes), "clusters with Redis data also have membership changes");
-    assert_eq!(levels.len(), 2);
-    assert!((30..120).contains(&from_memory), "{from_memory}");
-    assert!((20..150).contains(&right), "{right}");
+    assert_coverage!(levels.len() == 2);
+    assert_coverage!((30..120).contains(&from_memory), "{from_memory}");
+    assert_coverage!((20..150).contains(&right), "{right}");
     // A workload that only one type of keyspace supports determines that type.
     let of = |workload| {
         draw(1, &DrawOptions { workloads: [workload].into(), ..DrawOptions::default() }).redis.is_some()
@@ -171,7 +172,7 @@ fn most_members_are_replaced_at_once_during_faults() {
     let mut all = 0;
     let mut in_step = 0;
     let mut parted = 0;
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let options = DrawOptions { new_members: Some(2), exchange: Some(true), ..DrawOptions::default() };
         let scenario = draw(seed, &DrawOptions { learners: Some(false), ..options.clone() });
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
@@ -203,7 +204,10 @@ fn most_members_are_replaced_at_once_during_faults() {
         assert_eq!(others(&scenario), others(&one_by_one), "{}", scenario.note);
         assert_eq!(scenario.settings, one_by_one.settings, "{}", scenario.note);
     }
-    assert!(gathered > all / 2 && in_step > all / 10 && parted > 50, "{all} {gathered} {in_step} {parted}");
+    assert_coverage!(
+        gathered > all / 2 && in_step > all / 10 && parted > 50,
+        "{all} {gathered} {in_step} {parted}"
+    );
 }
 
 #[test]
@@ -211,7 +215,7 @@ fn some_new_members_start_as_learners() {
     let mut promoted = 0;
     let mut removed = 0;
     let mut left = 0;
-    for seed in 0..1_000 {
+    for seed in seeds(1_000) {
         let options = DrawOptions { new_members: Some(2), ..DrawOptions::default() };
         let scenario = draw(seed, &options);
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
@@ -236,7 +240,7 @@ fn some_new_members_start_as_learners() {
             }
         }
     }
-    assert!(promoted > 200 && removed > 50 && left > 20, "{promoted} {removed} {left}");
+    assert_coverage!(promoted > 200 && removed > 50 && left > 20, "{promoted} {removed} {left}");
 }
 
 #[test]
@@ -244,7 +248,7 @@ fn numbered_writes_leave_the_rest_of_a_seed_unchanged() {
     let mut numbering = 0;
     let mut with_few = 0;
     let mut all_of_them = 0;
-    for seed in 0..1_000 {
+    for seed in seeds(1_000) {
         let scenario = draw(seed, &super::swarm());
         let mut plain = draw(seed, &DrawOptions { numbered: Some(false), ..DrawOptions::default() });
         assert_eq!((plain.numbered.len(), plain.settings.sessions_max), (0, 10_000), "{}", plain.note);
@@ -257,6 +261,6 @@ fn numbered_writes_leave_the_rest_of_a_seed_unchanged() {
         plain.settings.sessions_max = scenario.settings.sessions_max;
         assert_eq!(scenario, plain);
     }
-    assert!((200..400).contains(&numbering), "{numbering}");
-    assert!(with_few > 50 && all_of_them > 50, "{with_few} {all_of_them}");
+    assert_coverage!((200..400).contains(&numbering), "{numbering}");
+    assert_coverage!(with_few > 50 && all_of_them > 50, "{with_few} {all_of_them}");
 }

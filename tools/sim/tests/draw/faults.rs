@@ -3,6 +3,7 @@
 use super::{SEEDS, classes, only, scenarios};
 use quorate_sim::draw::{DrawOptions, FaultClass, draw, partition_links};
 use quorate_sim::scenario::{Fault, FaultKind, Link, Shape, Target};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +63,7 @@ fn only_disks_outside_the_core_are_damaged() {
     let mut harmed_runs = 0;
     let mut bare = 0;
     let mut whole = 0;
-    for seed in 0..2_000 {
+    for seed in seeds(2_000) {
         let scenario = draw(seed, &DrawOptions::default());
         let quorum = scenario.nodes / 2 + 1;
         let core: BTreeSet<u64> = scenario.core.iter().copied().collect();
@@ -85,7 +86,7 @@ fn only_disks_outside_the_core_are_damaged() {
         whole += u64::from(core.len() as u64 == scenario.hosts());
         bare += u64::from(harmed.is_empty() && scenario.nodes > 1 && core.len() as u64 == quorum);
     }
-    assert!(harmed_runs > 200 && bare > 100 && whole > 500, "{harmed_runs} {bare} {whole}");
+    assert_coverage!(harmed_runs > 200 && bare > 100 && whole > 500, "{harmed_runs} {bare} {whole}");
 }
 
 #[test]
@@ -130,7 +131,7 @@ fn seen(ids: &[u64], blocked: &[Link]) -> (Vec<BTreeSet<u64>>, bool) {
 fn check_shape(shape: Shape, least: u64, holds: impl Fn(&[u64], &[Link], &[BTreeSet<u64>], bool) -> bool) {
     for nodes in least..=9 {
         let ids: Vec<u64> = (1..=nodes).collect();
-        for seed in 0..20 {
+        for seed in seeds(20) {
             let blocked = partition_links(&mut Rng::new(seed), shape, &ids);
             assert!(
                 !blocked.is_empty() && blocked.is_sorted() && blocked.iter().all(|(a, b)| a != b),

@@ -8,6 +8,7 @@ use quorate_node::CHECKPOINT_INTERVAL;
 use quorate_sim::Scenario;
 use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
 use quorate_sim::scenario::{Fault, FaultKind, Keyspace, Link, Target};
+use quorate_testkit::seeds;
 use quorate_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -165,7 +166,7 @@ fn options_restrict_what_is_drawn() {
 
 #[test]
 fn restricting_faults_does_not_change_operations() {
-    for seed in 0..50 {
+    for seed in seeds(50) {
         let all = draw(seed, &DrawOptions::default());
         let none = draw(seed, &only([]));
         assert_eq!(all.operations, none.operations, "seed {seed}");
@@ -186,7 +187,7 @@ fn names_can_be_parsed() {
 
 #[test]
 fn every_drawn_scenario_survives_a_round_trip() {
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let scenario = draw(seed, &DrawOptions::default());
         let read = Scenario::from_toml(&scenario.to_toml());
         assert_eq!(read.as_ref().map_err(ToString::to_string), Ok(&scenario), "seed {seed}");

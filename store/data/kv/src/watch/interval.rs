@@ -186,6 +186,7 @@ impl IntervalTree {
 mod tests {
     use super::{IntervalTree, RangeEnd, Span};
     use crate::watch::slab::{GroupSlot, Slot};
+    use quorate_testkit::seeds;
     use quorate_types::{Bytes, Rng};
     use std::collections::BTreeMap;
 
@@ -201,7 +202,7 @@ mod tests {
 
     #[test]
     fn finds_the_same_ranges_as_a_list() {
-        for seed in 0..100 {
+        for seed in seeds(100) {
             let mut rng = Rng::new(seed);
             let mut tree = IntervalTree::new(rng.fork());
             let mut list = BTreeMap::new();

@@ -166,6 +166,8 @@ fn copy(kv: &mut Kv) -> Kv {
 }
 
 proptest! {
+    #![proptest_config(quorate_testkit::cases(256))]
+
     /// A write can be repeated at any later time, on any replica and also after a snapshot. The result is the same as
     /// without repetitions.
     #[test]

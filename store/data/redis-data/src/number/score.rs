@@ -205,6 +205,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn hexadecimal_is_exact(bits: u64, digits in "[0-9a-f]{1,14}") {
             let value = f64::from_bits(bits);

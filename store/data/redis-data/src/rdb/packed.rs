@@ -184,6 +184,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         /// Invalid lengths and encodings return `None` without a panic.
         #[test]
         fn any_bytes_are_elements_or_none(body: Vec<u8>) {

@@ -2,6 +2,7 @@ use crate::transfer::{Obstacle, Page, Pass, Read, Target, TransferResponse, Valu
 use crate::{Command, Dataset, Outcome, Transaction, TransactionId, UnixMs};
 use bytes::Bytes;
 use quorate_resp::Reply;
+use quorate_testkit::seeds;
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{GroupId, Rng, Term};
 
@@ -170,7 +171,7 @@ fn write_at_random(rng: &mut Rng, dataset: &mut Dataset) {
 
 #[test]
 fn the_destination_follows_writes_during_all_passes() {
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let mut rng = Rng::new(seed);
         // Long values give a pass several pages.
         let filler: Vec<String> =
@@ -277,7 +278,7 @@ fn edits_arrive_once_and_in_order_unless_they_are_undone() {
         "SADD list a",
         "DEL stream",
     ];
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let mut rng = Rng::new(seed);
         let mut pair = Pair::new(LEADER, &large_values(12).iter().map(String::as_str).collect::<Vec<_>>());
         let mut edit = |source: &mut Dataset| {

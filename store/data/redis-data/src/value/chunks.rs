@@ -409,7 +409,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(60))]
+        #![proptest_config(quorate_testkit::cases(60))]
         #[test]
         fn chunks_are_a_vector(steps in prop::collection::vec((0..8u8, 0..200usize), 1..60)) {
             let mut chunks = Chunks::new(Incarnation(0));

@@ -48,6 +48,8 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn every_element_comes_back(bytes: Vec<u8>, number: u64, shift in 0..64_u32, digits in "[-+ ]?[0-9]{0,21}[ .]?") {
             for element in [bytes, (number >> shift).to_string().into_bytes(), digits.into_bytes()] {

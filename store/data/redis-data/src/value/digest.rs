@@ -138,6 +138,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn a_sequence_follows_its_elements(start: Vec<Vec<u8>>, next: Vec<Vec<u8>>, one: Vec<u8>, at: usize) {
             let all = [start.clone(), next.clone()].concat();

@@ -281,6 +281,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn entries_are_a_vector(steps in prop::collection::vec((0..9usize, 0..3usize, 0..300usize), 0..40)) {
             let mut bytes = Box::<[u8]>::default();

@@ -67,7 +67,7 @@ pub fn check(server: &Server, seeds: u64) -> usize {
     let mut redis = server.connect(Protocol::Resp2);
     let mut compared = 0;
     let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
-    for seed in 0..seeds {
+    for seed in quorate_testkit::seeds(seeds) {
         fill(&mut redis, seed);
         for key in KEYS {
             let Reply::Bulk(theirs) = redis.send_request(&args(&format!("DUMP {key}"))) else { continue };

@@ -14,8 +14,9 @@ use bytes::Bytes;
 use quorate_redis_data::Group;
 use quorate_redis_oracle::{Pair, Server, Step, sequence};
 use quorate_resp::{Protocol, Reply};
+use quorate_testkit::{assert_coverage, seeds};
 
-/// Sequences per version of the protocol, unless `REDIS_DIFF_SEQUENCES` says otherwise.
+/// Sequences per version of the protocol.
 const SEQUENCES: u64 = 500;
 
 /// Scenes of waiting clients.
@@ -27,10 +28,6 @@ const DUMPED: u64 = 100;
 /// Inputs for the parser of requests.
 const WIRE_INPUTS: u64 = 1_000;
 
-fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
-
 fn server() -> Option<Server> {
     Server::reference(&[])
 }
@@ -38,17 +35,15 @@ fn server() -> Option<Server> {
 #[test]
 fn replies_are_those_of_redis() {
     let Some(server) = server() else { return };
-    let first = setting("REDIS_DIFF_SEED", 1);
-    let count = setting("REDIS_DIFF_SEQUENCES", SEQUENCES);
     let mut compared = 0;
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut connection = server.connect(protocol);
-        for seed in first..first + count {
+        for seed in seeds(SEQUENCES) {
             let steps = sequence(seed);
             compared += steps.len();
             if let Err(difference) = Pair::new(&mut connection, protocol).run(&steps) {
                 panic!(
-                    "seed {seed}, {protocol:?}: {difference}\nrerun: REDIS_DIFF_SEED={seed} REDIS_DIFF_SEQUENCES=1 \
+                    "seed {seed}, {protocol:?}: {difference}\nrerun: TEST_SEED={seed} \
                      cargo test -p quorate-redis-data --test all redis::"
                 );
             }
@@ -99,7 +94,7 @@ fn scenarios_are_those_of_redis() {
 #[test]
 fn waiting_clients_are_served_as_by_redis() {
     let Some(server) = server() else { return };
-    for seed in 0..WAITING_SCENES {
+    for seed in seeds(WAITING_SCENES) {
         println!("seed {seed}");
         waiting::check(&server, seed);
     }
@@ -109,14 +104,14 @@ fn waiting_clients_are_served_as_by_redis() {
 fn requests_are_understood_as_by_redis() {
     let Some(server) = server() else { return };
     let compared = wire::check(&server, WIRE_INPUTS);
-    assert!(compared > 200, "too few inputs end in an error: {compared}");
+    assert_coverage!(compared > 200, "too few inputs end in an error: {compared}");
 }
 
 #[test]
 fn dumped_values_are_those_of_redis() {
     let Some(server) = server() else { return };
     let compared = dumped::check(&server, DUMPED);
-    assert!(compared > 100, "too few values are there: {compared}");
+    assert_coverage!(compared > 100, "too few values are there: {compared}");
 }
 
 /// Checks with Redis' own `WATCH` what counts as a change of a watched key.

@@ -4,6 +4,7 @@
 use quorate_redis_data::Command;
 use quorate_redis_oracle::Server;
 use quorate_resp::{Protocol, Reply, RequestLimits, RequestParser};
+use quorate_testkit::seeds;
 use quorate_types::Rng;
 
 const CHUNKS: [&str; 26] = [
@@ -64,7 +65,7 @@ fn expected(input: &[u8]) -> Option<Vec<u8>> {
 /// Draws `count` inputs, and compares those that end in an error. Returns their number.
 pub fn check(server: &Server, count: u64) -> usize {
     let mut compared = 0;
-    for seed in 0..count {
+    for seed in seeds(count) {
         let mut rng = Rng::new(seed);
         let items = (0..rng.between(1, 8)).map(|_| CHUNKS[rng.below(CHUNKS.len() as u64) as usize]);
         let input: String = items.collect();

@@ -5,6 +5,7 @@ use super::script::{Groups, Run, Step, draw, open, run};
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
 use quorate_storage::disk::Survivors;
 use quorate_storage::{DiskError, FaultyDisk, RecoveredGroup, WalError};
+use quorate_testkit::seeds;
 use quorate_types::{Bytes, GroupId, LogIndex, Rng, Term};
 
 const SCRIPT_LEN: usize = 110;
@@ -117,7 +118,7 @@ fn every_crash_point_of_the_second_script() {
 
 #[test]
 fn random_scripts_and_crash_points() {
-    for seed in 0..400 {
+    for seed in seeds(400) {
         let mut rng = Rng::new(1000 + seed);
         let disk = FaultyDisk::new(seed);
         let mut groups = Groups::new();

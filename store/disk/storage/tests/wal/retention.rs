@@ -3,6 +3,7 @@
 use super::script::{self, Groups, Step};
 use quorate_consensus::raft::{Entry, LogWrite, Need, Payload, Retention};
 use quorate_storage::{FaultyDisk, RetentionLimits, Wal};
+use quorate_testkit::seeds;
 use quorate_types::{GroupId, LogIndex, NodeId, Rng, Term};
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ fn read_all(wal: &Wal, group: GroupId, mut first: LogIndex, max_bytes: usize) ->
 
 #[test]
 fn retained_entries_are_the_last_written_ones_also_after_a_restart() {
-    for seed in 0..30 {
+    for seed in seeds(30) {
         let disk = FaultyDisk::new(seed);
         let mut rng = Rng::new(seed);
         let (mut wal, _) = script::open(&disk).expect("a new log");

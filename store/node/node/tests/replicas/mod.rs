@@ -10,15 +10,16 @@
 //! In other runs, a node's disk is replaced by an old copy of it. Then writes are lost that only this disk had, but no
 //! later ones.
 //!
-//! A failing seed prints the command that repeats it. `REPLICA_SEEDS` sets the number of seeds.
+//! A failing seed prints the command that repeats it.
 
 mod member;
 mod world;
 
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 use world::World;
 
-const DEFAULT_SEEDS: u64 = 300;
+const SEEDS: u64 = 300;
 /// Seeds that have found bugs: merged rows that were never synced, an update as the response to a request for rows,
 /// rows that were sent on before they were durable, an outdated replica that continued its counters.
 const FOUND: [u64; 4] = [656, 1_730, 28_014, 4_926];
@@ -30,7 +31,7 @@ struct Reproduction(u64);
 impl Drop for Reproduction {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("to repeat: REPLICA_SEED={} cargo test -p quorate-node --test all replicas", self.0);
+            eprintln!("to repeat: TEST_SEED={} cargo test -p quorate-node --test all replicas", self.0);
         }
     }
 }
@@ -48,12 +49,6 @@ fn run(seed: u64) -> u64 {
 
 #[test]
 fn after_faults_all_replicas_have_all_acknowledged_writes() {
-    if let Ok(seed) = std::env::var("REPLICA_SEED") {
-        run(seed.parse().expect("a number"));
-        return;
-    }
-    let seeds =
-        std::env::var("REPLICA_SEEDS").map_or(DEFAULT_SEEDS, |seeds| seeds.parse().expect("a number"));
-    let acknowledged: u64 = (0..seeds).chain(FOUND).map(run).sum();
-    assert!(acknowledged > 12 * seeds, "too few requests were acknowledged: {acknowledged}");
+    let acknowledged: u64 = seeds(SEEDS).chain(FOUND).map(run).sum();
+    assert_coverage!(acknowledged > 12 * SEEDS, "too few requests were acknowledged: {acknowledged}");
 }

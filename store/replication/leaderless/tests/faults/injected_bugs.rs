@@ -1,10 +1,11 @@
 //! Proves that these tests can fail: they find every bug that can be injected into the core.
 //!
-//! `LEADERLESS_BUG=name` injects one bug. It reports how many of `LEADERLESS_SEEDS` seeds and which scenarios find it,
+//! `LEADERLESS_BUG=name` injects one bug. It reports how many seeds and which scenarios find it,
 //! and how.
 
-use super::{DEFAULT_SEEDS, run, scenarios};
+use super::{SEEDS, run, scenarios};
 use quorate_leaderless::bugs;
+use quorate_testkit::scaled;
 use quorate_types::Bug;
 use std::collections::BTreeMap;
 use std::panic::UnwindSafe;
@@ -67,8 +68,7 @@ fn each_injected_bug_is_found() {
 
 /// Counts the runs that find `bug`, by failure message.
 fn survey(bug: Bug) {
-    let seeds = std::env::var("LEADERLESS_SEEDS")
-        .map_or(DEFAULT_SEEDS, |n| n.parse().expect("LEADERLESS_SEEDS is a number"));
+    let seeds = scaled(SEEDS);
     let mut kinds: BTreeMap<String, (u64, u64)> = BTreeMap::new();
     for seed in 0..seeds {
         if let Some(text) = broken_by(bug, || _ = run(seed)) {

@@ -5,7 +5,7 @@
 //! invariants. Then all faults end, and all replicas must agree.
 //!
 //! A failing seed prints the command that runs it alone; with `LEADERLESS_TRACE=1` that prints every step.
-//! `LEADERLESS_SEEDS` sets how many seeds run; with 20,000 or more, every coverage point must be reached.
+//! With 20,000 seeds or more (`TEST_SCALE=34`), every coverage point must be reached.
 
 #[cfg(feature = "injected-bugs")]
 mod injected_bugs;
@@ -18,13 +18,15 @@ mod world;
 
 use options::{Action, Options};
 use quorate_leaderless::COVERAGE_POINTS;
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::coverage_point::take_reached;
 use quorate_types::{NodeId, Rng};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 use world::{Counts, World};
 
-const DEFAULT_SEEDS: u64 = 600;
+const SEEDS: u64 = 600;
 /// Number of seeds that reach every coverage point.
 const SEEDS_FOR_FULL_COVERAGE: u64 = 20_000;
 
@@ -35,7 +37,7 @@ impl Drop for Reproduction {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!(
-                "seed {0} failed; run it alone: LEADERLESS_SEED={0} cargo test -p quorate-leaderless --test all faults",
+                "seed {0} failed; run it alone: TEST_SEED={0} cargo test -p quorate-leaderless --test all faults",
                 self.0
             );
         }
@@ -176,37 +178,36 @@ fn run_quietly(world: &mut World) {
 
 #[test]
 fn replicas_keep_causality_under_faults_and_converge_once_healed() {
-    if let Ok(seed) = std::env::var("LEADERLESS_SEED") {
-        eprintln!("{:?}", run(seed.parse().expect("LEADERLESS_SEED is a number")));
-        return;
-    }
-    let seeds = std::env::var("LEADERLESS_SEEDS")
-        .map_or(DEFAULT_SEEDS, |n| n.parse().expect("LEADERLESS_SEEDS is a number"));
+    let Range { start, end } = seeds(SEEDS);
+    let count = end - start;
     let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get) as u64;
     let mut total = Counts::default();
     let mut reached = BTreeSet::new();
     std::thread::scope(|scope| {
         let shares: Vec<_> =
-            (0..threads).map(|first| scope.spawn(move || run_all(first, seeds, threads))).collect();
+            (0..threads).map(|first| scope.spawn(move || run_all(start + first, end, threads))).collect();
         for share in shares {
             let (counts, points) = share.join().expect("every seed of the share holds");
             total.add(&counts);
             reached.extend(points);
         }
     });
-    eprintln!("{seeds} seeds: {total:?}");
+    eprintln!("{count} seeds: {total:?}");
     // A simulation with too few faults, or one in which nothing works, would prove nothing.
-    assert!(total.replicated > seeds && total.reads > seeds && total.crashes > seeds, "all of it happens");
-    assert!(total.forgotten > seeds / 2, "tombstones are forgotten");
+    assert_coverage!(
+        total.replicated > count && total.reads > count && total.crashes > count,
+        "all of it happens"
+    );
+    assert_coverage!(total.forgotten > count / 2, "tombstones are forgotten");
     let missed: Vec<_> = COVERAGE_POINTS.iter().filter(|point| !reached.contains(point.0)).collect();
-    assert!(seeds < SEEDS_FOR_FULL_COVERAGE || missed.is_empty(), "never met: {missed:?}");
+    assert!(count < SEEDS_FOR_FULL_COVERAGE || missed.is_empty(), "never met: {missed:?}");
 }
 
 /// Runs the seeds of one thread. Returns its counts, and the coverage points that it reached.
-fn run_all(first: u64, seeds: u64, threads: u64) -> (Counts, Vec<&'static str>) {
+fn run_all(first: u64, end: u64, threads: u64) -> (Counts, Vec<&'static str>) {
     take_reached();
     let mut total = Counts::default();
-    for seed in (first..seeds).step_by(threads as usize) {
+    for seed in (first..end).step_by(threads as usize) {
         total.add(&run(seed));
     }
     (total, take_reached().into_keys().collect())

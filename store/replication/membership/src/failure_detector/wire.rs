@@ -84,6 +84,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn messages_round_trip(message in message()) {
             let bytes = message.encoded();

@@ -1,7 +1,7 @@
 //! The same cluster, losses and slow members for our detector and for the library `foca`, which implements SWIM without
 //! Lifeguard.
 //!
-//! `SEEDS=20 cargo test --release -p quorate-membership beside_foca -- --nocapture` prints the figures.
+//! `TEST_SCALE=20 cargo test --release -p quorate-membership beside_foca -- --nocapture` prints the figures.
 
 use super::world::{Change, Member, Outbox, World};
 use foca::{
@@ -9,6 +9,7 @@ use foca::{
     PostcardCodec, Timer,
 };
 use quorate_membership::failure_detector::{Detector, MemberState, PERIOD};
+use quorate_testkit::scaled;
 use quorate_types::{Bytes, NodeId, Time};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -160,7 +161,7 @@ fn sum<M: Member>(name: &str, seeds: u64, loss_per_mille: u64, slow: usize) -> u
 
 #[test]
 fn healthy_members_are_declared_dead_less_often_than_by_foca() {
-    let seeds = std::env::var("SEEDS").map_or(1, |text| text.parse().expect("a number of seeds"));
+    let seeds = scaled(1);
     println!("| loss | slow members | | detection | false deaths | bytes per member and second |");
     for (loss_per_mille, slow) in [(10, 0), (150, 0), (20, 5)] {
         let ours = sum::<Detector>("Quorate", seeds, loss_per_mille, slow);

@@ -2,6 +2,7 @@
 
 use super::world::{Change, World};
 use quorate_membership::failure_detector::{Detector, MemberState, PERIOD};
+use quorate_testkit::seeds;
 use std::time::Duration;
 
 type Cluster = World<Detector>;
@@ -45,7 +46,7 @@ fn wrong_verdicts(world: &Cluster, state: MemberState) -> usize {
 #[test]
 fn every_stopped_member_is_found_by_all() {
     for (count, limit) in [(2, 10), (3, 10), (5, 15), (20, 20), (100, 25)] {
-        for seed in 0..5 {
+        for seed in seeds(5) {
             let mut world = Cluster::new(count, 50, seed);
             world.run(seconds(5));
             world.nodes[seed as usize % count].member = None;
@@ -64,7 +65,7 @@ fn members_that_stop_together_are_found() {
 
 #[test]
 fn suspicions_of_healthy_members_are_refuted() {
-    for seed in 0..3 {
+    for seed in seeds(3) {
         let mut world = Cluster::new(30, 150, seed);
         world.run(seconds(60));
         assert!(wrong_verdicts(&world, MemberState::Suspect) > 100, "so many lost messages cause suspicions");

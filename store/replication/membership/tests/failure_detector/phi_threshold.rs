@@ -3,6 +3,7 @@
 use super::world::{Change, World};
 use quorate_membership::failure_detector::MemberState::{Alive, Dead, Suspect};
 use quorate_membership::failure_detector::{Detector, Input, MemberState, PhiThreshold};
+use quorate_testkit::seeds;
 use quorate_types::{NodeId, Time};
 use std::time::Duration;
 
@@ -40,7 +41,7 @@ fn a_member_that_is_cut_off_suspects_all_others_earlier() {
         assert_eq!(suspicions.len(), 6, "each suspicion is reported once");
         suspicions[5].at.since(cut_at)
     };
-    for seed in 0..10 {
+    for seed in seeds(10) {
         let with_phi = time_until_all_are_suspects(seed, Some(2));
         let without = time_until_all_are_suspects(seed, None);
         assert!(with_phi < Duration::from_secs(10), "seed {seed}: {with_phi:?}");
@@ -79,7 +80,7 @@ fn the_threshold_changes_no_death_and_no_message() {
         run(&mut world, 60);
         (changes_to(&world, Dead), world.nodes.iter().map(|node| node.sent_bytes).sum::<u64>())
     };
-    for seed in 0..10 {
+    for seed in seeds(10) {
         let with_phi = deaths_and_bytes(seed, Some(1));
         assert!(with_phi.0.len() >= 6, "seed {seed}: all others find the stopped member");
         assert_eq!(with_phi, deaths_and_bytes(seed, None), "seed {seed}");

@@ -6,6 +6,7 @@ use crate::explain::verify::{Check, Flaw, Txns};
 use crate::history::{History, OpId};
 use crate::level::{Level, OBJECT_LEVELS, TXN_LEVELS};
 use crate::verdict::{Sequence, Verdict, Witness};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 
 const SEEDS: u64 = 150;
@@ -86,7 +87,7 @@ fn agree(history: &History, text: &str, level: Level, confirm: &dyn Fn(&Verdict)
 #[test]
 fn replay_and_search_agree_on_objects() {
     let mut held = 0;
-    for seed in 0..SEEDS {
+    for seed in seeds(SEEDS) {
         let text = ops(&mut Rng::new(seed));
         let history = history(&text);
         let objects = register(&history);
@@ -95,13 +96,13 @@ fn replay_and_search_agree_on_objects() {
             held += u64::from(agree(&history, &format!("{text} (seed {seed})"), level, &confirm));
         }
     }
-    assert!((SEEDS / 4..SEEDS * 7 / 4).contains(&held), "{held} of {}", 2 * SEEDS);
+    assert_coverage!((SEEDS / 4..SEEDS * 7 / 4).contains(&held), "{held} of {}", 2 * SEEDS);
 }
 
 #[test]
 fn replay_and_search_agree_on_transactions() {
     let mut held = [0; TXN_LEVELS.len()];
-    for seed in 0..SEEDS {
+    for seed in seeds(SEEDS) {
         let text = transactions(&mut Rng::new(seed));
         let history = history(&text);
         let txns = Txns::new(&history);
@@ -116,13 +117,13 @@ fn replay_and_search_agree_on_transactions() {
             assert!(!level.is_at_least(weaker) || held[at] <= held[other], "{level} {weaker} {held:?}");
         }
     }
-    assert!(held[0] > 10 && held[0] < held[TXN_LEVELS.len() - 1], "{held:?}");
+    assert_coverage!(held[0] > 10 && held[0] < held[TXN_LEVELS.len() - 1], "{held:?}");
 }
 
 #[test]
 fn closed_parts_of_correct_histories_are_correct() {
     let mut cut = 0;
-    for seed in 0..4 * SEEDS {
+    for seed in seeds(4 * SEEDS) {
         let mut rng = Rng::new(seed);
         let text = ops(&mut rng);
         let whole = history(&text);
@@ -155,7 +156,7 @@ fn closed_parts_of_correct_histories_are_correct() {
             assert!(!holds(&whole) || holds(&restricted), "{txns} cut to {part:?} (seed {seed})");
         }
     }
-    assert!(cut > 100, "{cut}");
+    assert_coverage!(cut > 100, "{cut}");
 }
 
 /// A few operations of three sessions on two registers, with unique values.
@@ -256,7 +257,7 @@ fn is_guaranteed(history: &History, level: Level) -> bool {
 fn session_guarantees_match_their_definitions() {
     use Level::{MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads};
     let mut kept = [0; 4];
-    for seed in 0..3 * SEEDS {
+    for seed in seeds(3 * SEEDS) {
         let text = once_written(&mut Rng::new(seed));
         let history = history(&text);
         let objects = register(&history);
@@ -274,13 +275,13 @@ fn session_guarantees_match_their_definitions() {
             kept[at] += u64::from(holds);
         }
     }
-    assert!(kept.iter().all(|kept| (SEEDS / 3..3 * SEEDS).contains(kept)), "{kept:?}");
+    assert_coverage!(kept.iter().all(|kept| (SEEDS / 3..3 * SEEDS).contains(kept)), "{kept:?}");
 }
 
 #[test]
 fn a_violation_of_a_level_violates_all_stronger_levels() {
     let mut broken = 0;
-    for seed in 0..3 * SEEDS {
+    for seed in seeds(3 * SEEDS) {
         let text = once_written(&mut Rng::new(seed));
         let history = history(&text);
         let objects = register(&history);
@@ -298,5 +299,5 @@ fn a_violation_of_a_level_violates_all_stronger_levels() {
             broken += u64::from(*check == Check::Confirmed);
         }
     }
-    assert!(broken > 10 * SEEDS, "{broken}");
+    assert_coverage!(broken > 10 * SEEDS, "{broken}");
 }

@@ -193,6 +193,7 @@ mod tests {
     use super::super::rows::Rows;
     use super::{Sorted, find_cycle, sort};
     use crate::limits::Budget;
+    use quorate_testkit::seeds;
     use quorate_types::Rng;
 
     fn graph(count: usize, edges: &[(u32, u32)]) -> Rows<u32> {
@@ -215,7 +216,7 @@ mod tests {
 
     #[test]
     fn sorting_and_cycles_agree_on_random_graphs() {
-        for seed in 0..2000 {
+        for seed in seeds(2000) {
             let mut rng = Rng::new(seed);
             let count = rng.between(2, 7);
             let edges: Vec<(u32, u32)> = (0..rng.below(10))

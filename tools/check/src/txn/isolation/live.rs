@@ -219,11 +219,12 @@ mod tests {
     use super::super::rows::Rows;
     use super::Live;
     use crate::limits::Budget;
+    use quorate_testkit::seeds;
     use quorate_types::Rng;
 
     #[test]
     fn the_order_respects_every_edge_and_cycles_are_real() {
-        for seed in 0..500 {
+        for seed in seeds(500) {
             let mut rng = Rng::new(seed);
             let count = rng.between(2, 9) as u32;
             let budget = Budget::unlimited();

@@ -3,6 +3,7 @@
 use super::{Line, analysed, history, names};
 use crate::history::{Order, Outcome, Value};
 use crate::txn::Kind;
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,7 +75,7 @@ fn serial(rng: &mut Rng, kind: Kind, count: usize) -> Vec<Line> {
 
 #[test]
 fn a_serial_database_has_no_anomalies() {
-    for seed in 0..100 {
+    for seed in seeds(100) {
         for kind in [Kind::ListAppend, Kind::RwRegister] {
             let mut rng = Rng::new(seed);
             let lines = serial(&mut rng, kind, 60);
@@ -106,7 +107,7 @@ fn an_injected_bug_is_found_by_name() {
         ("fail : a b 1\n : r b [1]\n", "G1a"),
         (": a b 1, r c [2]\n : a c 2, r b [1]\n", "G1c"),
     ];
-    for seed in 0..10 {
+    for seed in seeds(10) {
         for (bug, name) in bugs {
             let mut lines = serial(&mut Rng::new(seed), Kind::ListAppend, 40);
             with_bug(&mut lines, bug);
@@ -119,7 +120,7 @@ fn an_injected_bug_is_found_by_name() {
 #[test]
 fn a_stale_read_is_found() {
     let mut found = 0;
-    for seed in 0..40 {
+    for seed in seeds(40) {
         let mut rng = Rng::new(seed);
         let mut lines = serial(&mut rng, Kind::ListAppend, 60);
         // Remove the last element from a read.
@@ -140,12 +141,12 @@ fn a_stale_read_is_found() {
         assert!(others.is_empty(), "seed {seed}: {others:?}");
         found += usize::from(!analysis.findings.is_empty());
     }
-    assert!(found >= 15, "of 40 stale reads only {found} were found");
+    assert_coverage!(found >= 15, "of 40 stale reads only {found} were found");
 }
 
 #[test]
 fn names_do_not_matter() {
-    for seed in 0..30 {
+    for seed in seeds(30) {
         let mut lines = serial(&mut Rng::new(seed), Kind::ListAppend, 30);
         with_bug(&mut lines, ": a b 1\n : a c 1\n : r b [1], r c []\n : r b [], r c [1]\n");
         with_bug(&mut lines, ": r d [], a e 1\n : r e [], a d 1\n");

@@ -7,6 +7,7 @@ use crate::history::{Order, Outcome, Value};
 use crate::level::{Level, TXN_LEVELS};
 use crate::txn::Kind;
 use crate::verdict::{Refutation, Relation};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
 use std::collections::BTreeSet;
 
@@ -222,7 +223,7 @@ fn check(lines: &[Line], kind: Kind, order: Order, seed: u64) -> BTreeSet<&'stat
 #[test]
 fn cycles_are_those_of_brute_force() {
     let mut seen = BTreeSet::new();
-    for seed in 0..4000 {
+    for seed in seeds(4000) {
         let mut rng = Rng::new(seed);
         for kind in [Kind::ListAppend, Kind::RwRegister] {
             let lines = random(&mut rng, kind);
@@ -249,5 +250,5 @@ fn cycles_are_those_of_brute_force() {
         "lost update",
     ];
     let missing: Vec<_> = all.into_iter().filter(|name| !seen.contains(name)).collect();
-    assert!(missing.is_empty(), "{missing:?} never came up");
+    assert_coverage!(missing.is_empty(), "{missing:?} never came up");
 }

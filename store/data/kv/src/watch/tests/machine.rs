@@ -4,6 +4,7 @@ use crate::kv::Kv;
 use crate::request::{Command, DeleteRequest, KeyRange, Operation, PutRequest, TxnRequest};
 use crate::watch::{HubInput, HubOptions, StreamId, WatchHub, WatchMessage, WatchRequest, WatchSpec};
 use quorate_table::MemoryTables;
+use quorate_testkit::seeds;
 use quorate_types::{Bytes, Revision, Rng, Time};
 
 const COMMANDS: usize = 300;
@@ -94,7 +95,7 @@ fn run(seed: u64) {
 
 #[test]
 fn the_history_gives_the_same_events_as_live_delivery() {
-    for seed in 0..20 {
+    for seed in seeds(20) {
         run(seed);
     }
 }

@@ -5,6 +5,7 @@ use super::model::{Model, Seen};
 use crate::event::{Event, History, HistoryError};
 use crate::request::KeyRange;
 use crate::watch::{HubInput, HubOptions, StreamId, WatchHub, WatchRequest, WatchSpec};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::{Bytes, Revision, Rng, Time};
 use std::time::Duration;
 
@@ -198,7 +199,7 @@ impl Drop for Named {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!(
-                "seed {0} failed; repeat it with: WATCH_SEED={0} cargo test -p quorate-kv clients_see",
+                "seed {0} failed; repeat it with: TEST_SEED={0} cargo test -p quorate-kv clients_see",
                 self.0
             );
         }
@@ -207,13 +208,8 @@ impl Drop for Named {
 
 #[test]
 fn clients_see_what_the_model_allows() {
-    if let Ok(seed) = std::env::var("WATCH_SEED") {
-        run(seed.parse().expect("WATCH_SEED is a number"));
-        return;
-    }
-    let seeds = std::env::var("WATCH_SEEDS").map_or(SEEDS, |n| n.parse().expect("WATCH_SEEDS is a number"));
     let mut total = Seen::default();
-    for seed in 0..seeds {
+    for seed in seeds(SEEDS) {
         let named = Named(seed);
         let seen = run(seed);
         drop(named);
@@ -227,5 +223,5 @@ fn clients_see_what_the_model_allows() {
     }
     let Seen { events, fragments, compacted, progress, stream_progress, refused, lagged } = total;
     let reached = [events, fragments, compacted, progress, stream_progress, refused, lagged];
-    assert!(reached.iter().all(|times| *times > 100), "some situations are too rare: {total:?}");
+    assert_coverage!(reached.iter().all(|times| *times > 100), "some situations are too rare: {total:?}");
 }

@@ -84,6 +84,7 @@ mod tests {
     use crate::incarnation::Incarnation;
     use quorate_ranking::Score;
     use quorate_resp::Reply;
+    use quorate_testkit::{assert_coverage, seeds};
     use quorate_types::Rng;
 
     fn reply_to(set: &Ranked, query: RankQuery) -> Reply {
@@ -105,7 +106,7 @@ mod tests {
     fn a_cached_reply_equals_a_new_one() {
         let mut kept = 0;
         let none = Score::new(0.0).expect("a number");
-        for seed in 0..20 {
+        for seed in seeds(20) {
             let mut rng = Rng::new(seed);
             let members = 400;
             let first: Vec<_> = (100..members).map(|member| (member.to_string(), none)).collect();
@@ -137,6 +138,6 @@ mod tests {
                 assert_eq!(reply_to(&set, query), reply_to(&set.clone(), query), "seed {seed}");
             }
         }
-        assert!(kept > 10_000, "{kept} of 40,000 replies were cached");
+        assert_coverage!(kept > 10_000, "{kept} of 40,000 replies were cached");
     }
 }

@@ -155,6 +155,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     proptest! {
+        #![proptest_config(quorate_testkit::cases(256))]
+
         #[test]
         fn blocks_are_a_sorted_map(steps in prop::collection::vec((0..5u8, 0..600u64), 0..900)) {
             let mut pending = PendingEntries::default();

@@ -91,7 +91,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..quorate_testkit::cases(400) })]
 
     #[test]
     fn a_file_has_every_fate_that_its_versions_allow(steps in prop::collection::vec(step(), 1..30)) {

@@ -2,6 +2,7 @@
 
 use super::FaultyDisk;
 use crate::disk::{Disk, DiskError, DiskFile, SECTOR_BYTES, Survivors, replace_file};
+use quorate_testkit::{assert_coverage, seeds};
 use std::path::Path;
 
 const DIR: &str = "/d";
@@ -29,7 +30,7 @@ fn unsynced_sectors_end_as_any_of_their_versions() {
     let disk = half_written(1);
     assert_eq!(content(&disk)[0], b'c', "programs see what they wrote");
     let mut seen = [b'a', b'b', b'c'].map(|version| (version, false));
-    for seed in 0..50 {
+    for seed in seeds(50) {
         let disk = half_written(seed);
         disk.power_cycle(Survivors::Random);
         let survived = content(&disk);
@@ -37,7 +38,7 @@ fn unsynced_sectors_end_as_any_of_their_versions() {
         assert_eq!(survived[SECTOR_BYTES], b'a');
         seen.iter_mut().filter(|(version, _)| *version == survived[0]).for_each(|(_, met)| *met = true);
     }
-    assert!(seen.iter().all(|(_, met)| *met), "{seen:?}");
+    assert_coverage!(seen.iter().all(|(_, met)| *met), "{seen:?}");
     let disk = half_written(1);
     disk.power_cycle(Survivors::Nothing);
     assert_eq!(content(&disk)[0], b'a');

@@ -104,6 +104,7 @@ mod tests {
     use super::{IncomingSnapshot, Received, Stored};
     use crate::raft::message::SnapshotMeta;
     use crate::raft::progress::OutgoingSnapshot;
+    use quorate_testkit::seeds;
     use quorate_types::{Bytes, LogIndex, Rng, Term};
 
     const CHUNKS: u64 = 5;
@@ -149,7 +150,7 @@ mod tests {
 
     #[test]
     fn each_chunk_is_stored_once_although_messages_are_lost() {
-        for seed in 0..50 {
+        for seed in seeds(50) {
             assert_eq!(transfer(seed), (0..CHUNKS).collect::<Vec<_>>(), "{seed}");
         }
     }

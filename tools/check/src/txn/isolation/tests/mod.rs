@@ -9,6 +9,7 @@ use crate::level::{Level, TXN_LEVELS};
 use crate::limits::Budget;
 use crate::txn::Kind;
 use crate::verdict::{Refutation, Relation, Verdict, VerdictKind, Violation, Witness};
+use quorate_testkit::{assert_coverage, scaled, seeds};
 use quorate_types::Rng;
 use small::{Do::R, Do::W, Input, Recipe, Small, random};
 
@@ -94,7 +95,7 @@ fn agree(seeds: std::ops::Range<u64>, recipe: impl Fn(&mut Rng) -> Recipe) {
         confirm_without_time(&small, &violated, seed);
     }
     for (level, [violated, holds]) in TXN_LEVELS.iter().zip(counts) {
-        assert!(violated > 10 && holds > 10, "{level}: {violated} violated, {holds} hold");
+        assert_coverage!(violated > 10 && holds > 10, "{level}: {violated} violated, {holds} hold");
     }
 }
 
@@ -129,22 +130,22 @@ fn small_recipe(kind: Kind, txns: u64) -> impl Fn(&mut Rng) -> Recipe {
 
 #[test]
 fn registers_agree_with_the_definitions() {
-    agree(0..3000, small_recipe(Kind::RwRegister, 4));
+    agree(seeds(3000), small_recipe(Kind::RwRegister, 4));
 }
 
 #[test]
 fn lists_agree_with_the_definitions() {
-    agree(0..3000, small_recipe(Kind::ListAppend, 4));
+    agree(seeds(3000), small_recipe(Kind::ListAppend, 4));
 }
 
 #[test]
 fn six_transactions_on_registers_agree_with_the_definitions() {
-    agree(10_000..10_500, small_recipe(Kind::RwRegister, 6));
+    agree(10_000..10_000 + scaled(500), small_recipe(Kind::RwRegister, 6));
 }
 
 #[test]
 fn six_transactions_on_lists_agree_with_the_definitions() {
-    agree(10_000..10_500, small_recipe(Kind::ListAppend, 6));
+    agree(10_000..10_000 + scaled(500), small_recipe(Kind::ListAppend, 6));
 }
 
 #[test]
@@ -152,13 +153,13 @@ fn blind_writes_agree_with_the_definitions() {
     // Few reads of few keys leave many choices to the search.
     let blind =
         |rng: &mut Rng| Recipe { keys: rng.between(1, 2), wild: 6, ..small_recipe(Kind::RwRegister, 6)(rng) };
-    agree(20_000..20_500, blind);
+    agree(20_000..20_000 + scaled(500), blind);
 }
 
 #[test]
 fn a_small_budget_gives_no_wrong_verdict() {
     let mut unknown = 0;
-    for seed in 0..200 {
+    for seed in seeds(200) {
         let mut rng = Rng::new(seed);
         let recipe = Recipe { keys: 2, ..small_recipe(Kind::RwRegister, 12)(&mut rng) };
         let input = random(&mut rng, recipe).input();
@@ -176,12 +177,12 @@ fn a_small_budget_gives_no_wrong_verdict() {
             }
         }
     }
-    assert!(unknown > 100, "{unknown}");
+    assert_coverage!(unknown > 100, "{unknown}");
 }
 
 #[test]
 fn names_do_not_matter() {
-    for seed in 0..300 {
+    for seed in seeds(300) {
         let mut rng = Rng::new(seed);
         let kind = if rng.chance(1, 2) { Kind::ListAppend } else { Kind::RwRegister };
         let recipe = small_recipe(kind, 8)(&mut rng);
@@ -209,7 +210,7 @@ fn names_do_not_matter() {
 
 #[test]
 fn large_histories_that_keep_a_level_are_found_to() {
-    for seed in 0..6 {
+    for seed in seeds(6) {
         let mut rng = Rng::new(seed);
         for kind in [Kind::ListAppend, Kind::RwRegister] {
             let recipe = Recipe { kind, txns: 150, keys: 6, processes: 5, wild: 0, stale: 0, shuffled: 0 };
