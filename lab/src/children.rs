@@ -7,6 +7,7 @@ use quorate_command::args::flags;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_driver::{Member, PeerSecret, node_id};
+use quorate_os::ReservedPort;
 use quorate_serve::maintenance::MaintenanceArgs;
 use quorate_serve::node::CLOCK_AHEAD;
 use quorate_serve::redis_port::Followers;
@@ -15,6 +16,7 @@ use rustix::process::{self, Pid};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
@@ -51,6 +53,8 @@ pub(crate) struct ChildrenConfig {
     pub(crate) maintenance: MaintenanceArgs,
     pub(crate) log: LogArgs,
     pub(crate) traces: TraceArgs,
+    /// The ports of all addresses above.
+    pub(crate) ports: Arc<[ReservedPort]>,
 }
 
 impl ChildrenConfig {
@@ -59,21 +63,22 @@ impl ChildrenConfig {
     /// # Errors
     /// A [`Failure`] if there is no free port.
     pub(crate) fn temporary(dir: &Path, names: &[&str]) -> Result<ChildrenConfig, Failure> {
-        let free = || {
-            let port = quorate_os::free_port();
-            port.map_err(|error| Failure::new(format!("no free port: {error}")))
-        };
         let token = "temporary".to_owned();
-        let member = |name: &&str| {
-            Ok(Member {
-                client_urls: vec![format!("http://127.0.0.1:{}", free()?)],
-                ..Member::new(node_id(&token, name), name, &format!("127.0.0.1:{}", free()?))
-            })
-        };
-        let members = names.iter().map(member).collect::<Result<Vec<_>, Failure>>()?;
-        let redis = names.iter().map(|_| Ok(format!("127.0.0.1:{}", free()?)));
+        let mut members = Vec::new();
+        let mut redis = Vec::new();
+        let mut ports = Vec::new();
+        for name in names {
+            let reserved = [reserve_port()?, reserve_port()?, reserve_port()?];
+            let [client, peer, for_redis] = reserved.each_ref().map(|port| port.address().to_string());
+            let client_urls = vec![format!("http://{client}")];
+            members.push(Member { client_urls, ..Member::new(node_id(&token, name), name, &peer) });
+            redis.push(for_redis);
+            ports.extend(reserved);
+        }
+
         Ok(ChildrenConfig {
-            redis: redis.collect::<Result<Vec<_>, Failure>>()?,
+            redis,
+            ports: ports.into(),
             token,
             members,
             join: None,
@@ -87,6 +92,10 @@ impl ChildrenConfig {
             traces: TraceArgs::default(),
         })
     }
+}
+
+pub(crate) fn reserve_port() -> Result<ReservedPort, Failure> {
+    ReservedPort::any().map_err(|error| Failure::new(format!("no port is free: {error}")))
 }
 
 /// What a signal does to a child.
@@ -145,6 +154,8 @@ pub(crate) struct Children {
     pub(crate) signals: Signals,
     /// Their process ids at the start, in the order of the members.
     pub(crate) pids: Vec<u32>,
+    /// A killed node needs its ports again.
+    _ports: Arc<[ReservedPort]>,
 }
 
 impl Children {
@@ -153,8 +164,13 @@ impl Children {
         let program = std::env::current_exe()?;
         PeerSecret::create_file(&secret_file(config))?;
         let (stop, stopped) = watch::channel(false);
-        let mut children =
-            Children { stop, tasks: JoinSet::new(), signals: Signals::default(), pids: Vec::new() };
+        let mut children = Children {
+            stop,
+            tasks: JoinSet::new(),
+            signals: Signals::default(),
+            pids: Vec::new(),
+            _ports: config.ports.clone(),
+        };
         let mut starting = Vec::new();
         for (position, (member, redis)) in config.members.iter().zip(&config.redis).enumerate() {
             let mut arguments = arguments(config, member, redis)?;

@@ -1,6 +1,6 @@
 //! `quorate up`: runs a whole cluster in one process, to try it out and for development.
 
-use crate::children::{Children, ChildrenConfig, PID_FILE};
+use crate::children::{Children, ChildrenConfig, PID_FILE, reserve_port};
 use crate::interactive;
 use crate::local_cluster::{self, Published};
 use crate::regions::{self, RegionNetwork, round_trip};
@@ -11,6 +11,7 @@ use quorate_command::logging::LogArgs;
 use quorate_command::output::counted;
 use quorate_driver::{ChangeError, Handle, Member, NodeConfig, PeerSecret, Running, Timing, node_id, start};
 use quorate_node::declaration::{Change, DEFAULT_KEYSPACE, Declarations};
+use quorate_os::ReservedPort;
 use quorate_redis_server::Memory;
 use quorate_saga::driver::HostPattern;
 use quorate_serve::maintenance::MaintenanceArgs;
@@ -19,7 +20,6 @@ use quorate_serve::redis_port::{Followers, RedisPort};
 use quorate_serve::serving::{self, Served, StopSignals, declarations};
 use quorate_serve::traces::{TraceArgs, Traces};
 use serde::{Deserialize, Serialize};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -140,6 +140,13 @@ impl ClusterFile {
     }
 }
 
+/// The ports of the nodes, in their order.
+struct Ports {
+    clients: Vec<ReservedPort>,
+    redis: Vec<ReservedPort>,
+    peers: Vec<ReservedPort>,
+}
+
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
         if self.lab {
@@ -160,17 +167,18 @@ impl Args {
         };
         let declarations = declarations(config.as_deref())?;
         let cluster = self.cluster()?;
-        let clients = listen("--port", self.port, DEFAULT_PORT, cluster.nodes)?;
-        let redis = listen("--redis-port", self.redis_port, DEFAULT_REDIS_PORT, cluster.nodes)?;
-        let mut members = members(&cluster, &clients)?;
+        let ports = Ports {
+            clients: reserve("--port", self.port, DEFAULT_PORT, cluster.nodes)?,
+            redis: reserve("--redis-port", self.redis_port, DEFAULT_REDIS_PORT, cluster.nodes)?,
+            peers: (0..cluster.nodes).map(|_| reserve_port()).collect::<Result<_, _>>()?,
+        };
+        let mut members = members(&cluster, &ports);
         if self.processes {
-            let addresses = redis.iter().map(|listener| redis_address(port_of(listener))).collect();
-            // The processes of the nodes open these ports themselves.
-            drop((clients, redis));
-            return self.run_processes(cluster, config, members, addresses, stop).await;
+            return self.run_processes(cluster, config, members, ports, stop).await;
         }
+
         let traces = self.traces.start()?;
-        let redis_ports: Vec<u16> = redis.iter().map(port_of).collect();
+        let redis_ports: Vec<u16> = ports.redis.iter().map(port_of).collect();
         let files = OpenFiles::raise(members.len(), redis_ports.len());
         let regions: Vec<&str> = cluster.regions.iter().map(String::as_str).collect();
         let network = match regions[..] {
@@ -189,7 +197,7 @@ impl Args {
             network.as_ref(),
         )?;
         let handles: Vec<Handle> = nodes.iter().map(|node| node.handle().clone()).collect();
-        let mut served = self.start_front_ends(&handles, clients, redis, &memory, files)?;
+        let mut served = self.start_front_ends(&handles, &ports, &memory, files)?;
         let started = Instant::now();
         let leader = wait_for_leader(&handles).await?;
         if let Some(file) = &self.config {
@@ -217,15 +225,15 @@ impl Args {
         outcome
     }
 
-    /// Serves etcd clients and Redis clients of each node on its two listeners.
+    /// Serves etcd clients and Redis clients of each node on its two ports.
     fn start_front_ends(
         &self,
         handles: &[Handle],
-        clients: Vec<TcpListener>,
-        redis: Vec<TcpListener>,
+        ports: &Ports,
         memory: &Memory,
         files: OpenFiles,
     ) -> Result<Served, Failure> {
+        let clients = ports.clients.iter().map(ReservedPort::listen).collect::<Result<Vec<_>, _>>()?;
         let fronts = handles.iter().cloned().zip(clients);
         let connections = files.connections();
         let front = |(handle, listener)| {
@@ -237,9 +245,9 @@ impl Args {
             Ok((handle, listener, ServerOptions { connections, sagas, memory, ..ServerOptions::default() }))
         };
         let mut served = Served::start(fronts.map(front).collect::<Result<Vec<_>, Failure>>()?)?;
-        for (handle, listener) in handles.iter().zip(redis) {
-            let address = redis_address(port_of(&listener));
-            let mut port = RedisPort::new(listener, address, self.redis_followers, memory.clone());
+        for (handle, reserved) in handles.iter().zip(&ports.redis) {
+            let address = reserved.address().to_string();
+            let mut port = RedisPort::new(reserved.listen()?, address, self.redis_followers, memory.clone());
             files.limit_redis(&mut port.config);
             served.serve_redis(handle, port, None)?;
         }
@@ -252,16 +260,18 @@ impl Args {
         cluster: ClusterFile,
         declarations: Option<PathBuf>,
         members: Vec<Member>,
-        redis: Vec<String>,
+        ports: Ports,
         mut stop: StopSignals,
     ) -> Result<(), Failure> {
         let started = Instant::now();
+        let redis_ports: Vec<u16> = ports.redis.iter().map(port_of).collect();
         let config = ChildrenConfig {
             token: cluster.token,
             members,
             join: None,
             listen_peer: Vec::new(),
-            redis,
+            redis: redis_ports.iter().copied().map(redis_address).collect(),
+            ports: [ports.clients, ports.redis, ports.peers].into_iter().flatten().collect(),
             redis_followers: self.redis_followers,
             data: self.data.clone(),
             declarations,
@@ -275,8 +285,6 @@ impl Args {
             // The children exit with this process, whatever they are doing.
             stopped = stop.wait(&[]) => return stopped,
         };
-        let port = |address: &String| address.rsplit(':').next().and_then(|port| port.parse().ok());
-        let redis_ports: Vec<u16> = config.redis.iter().filter_map(port).collect();
         let _published = self.publish(&config.members, config.declarations.as_deref())?;
         self.greet(&config.members, &redis_ports, "", started.elapsed());
         let pid_file = self.data.join(&config.members[0].name).join(PID_FILE);
@@ -465,26 +473,26 @@ fn endpoints(members: &[Member]) -> Vec<&str> {
     urls.map(|url| url.trim_start_matches("http://")).collect()
 }
 
-/// Listens on `port`, or else on the next free port from `default` on, and on the next free ones after it.
-fn listen(flag: &str, port: Option<u16>, default: u16, count: usize) -> Result<Vec<TcpListener>, Failure> {
+/// Reserves `port`, or else the next free port from `default` on, and the next free ones after it.
+fn reserve(flag: &str, port: Option<u16>, default: u16, count: usize) -> Result<Vec<ReservedPort>, Failure> {
     let first = port.unwrap_or(default);
     let mut next = first;
-    let mut listeners = Vec::new();
+    let mut ports = Vec::new();
     for _ in 0..count {
-        let listener = quorate_os::listen_from(next).map_err(|error| {
+        let reserved = ReservedPort::at_or_after(next).map_err(|error| {
             Failure::new(format!("no free port from {next} on: {error}; choose another one with {flag}"))
         })?;
-        next = port_of(&listener).saturating_add(1);
-        listeners.push(listener);
+        next = port_of(&reserved).saturating_add(1);
+        ports.push(reserved);
     }
-    if port.is_some_and(|port| port != port_of(&listeners[0])) {
+    if port.is_some_and(|port| port != port_of(&ports[0])) {
         return Err(Failure::new(format!("port {first} is in use; choose another one with {flag}")));
     }
-    Ok(listeners)
+    Ok(ports)
 }
 
-fn port_of(listener: &TcpListener) -> u16 {
-    listener.local_addr().map_or(0, |address| address.port())
+fn port_of(reserved: &ReservedPort) -> u16 {
+    reserved.address().port()
 }
 
 fn redis_address(port: u16) -> String {
@@ -500,17 +508,15 @@ fn write_new(path: &Path, file: &ClusterFile) -> std::io::Result<()> {
     std::fs::File::open(path.parent().expect("a file in a directory"))?.sync_all()
 }
 
-fn members(cluster: &ClusterFile, clients: &[TcpListener]) -> Result<Vec<Member>, Failure> {
-    let member = |(position, client): (usize, &TcpListener)| {
+fn members(cluster: &ClusterFile, ports: &Ports) -> Vec<Member> {
+    let member = |position: usize| {
         let name = cluster.name(position);
-        let port = quorate_os::free_port()
-            .map_err(|error| Failure::new(format!("no free port for peers: {error}")))?;
-        Ok(Member {
-            client_urls: vec![format!("http://127.0.0.1:{}", port_of(client))],
-            ..Member::new(node_id(&cluster.token, &name), &name, &format!("127.0.0.1:{port}"))
-        })
+        Member {
+            client_urls: vec![format!("http://{}", ports.clients[position].address())],
+            ..Member::new(node_id(&cluster.token, &name), &name, &ports.peers[position].address().to_string())
+        }
     };
-    clients.iter().enumerate().map(member).collect()
+    (0..cluster.nodes).map(member).collect()
 }
 
 /// Creates or alters the keyspaces that differ from those of an earlier run.

@@ -8,7 +8,7 @@ mod macos;
 mod ports;
 mod proc;
 
-pub use ports::{free_port, listen_from};
+pub use ports::ReservedPort;
 pub use proc::{
     CpuTime, Memory, Process, cgroup_memory_limit_bytes, machine_memory_bytes, run_queue_delay, tcp_segments,
     thread_cpu_time,

@@ -1,83 +1,100 @@
-//! Finds free ports on loopback, for servers that start later.
+//! Reserves ports on loopback, for servers that start later or restart.
 //!
-//! Between the search and the start, the system may give a port to any outgoing connection, if it belongs to the range
-//! for such connections. A client that retries until the server is up can even connect to itself there. So
-//! [`free_port`] returns only ports below that range.
+//! **Problem.** A port that is found free and then released can go to another process, or to an outgoing connection,
+//! before its server listens. The same can happen while a killed server is down.
+//!
+//! **Idea.** A socket stays bound to the port, but never listens. Linux then assigns the port to nobody, and refuses
+//! connections to it. A server with `SO_REUSEADDR` can still listen there. So can a second reservation, and an abstract
+//! Unix socket with the port in its name keeps that out. Other systems allow neither, so they only find a free port.
 
+use socket2::{Domain, SockAddr, Socket, Type};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::ops::Range;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 /// How many ports to try.
 const SEARCH_LEN: u16 = 200;
-/// The lowest port of [`free_port`]. Well-known servers listen on many of the ports below.
-const FIRST: u16 = 11_000;
-/// The first port for outgoing connections, if the system does not report it. Linux begins here, other systems later.
-const OUTGOING: u16 = 32_768;
-/// The distance between the first ports of processes with consecutive ids.
-const PROCESS_STEP: u32 = 97;
 
-/// Listens on `first` or the next free port after it.
-///
-/// # Errors
-/// The error of the last port, if none of the next 200 is free.
-pub fn listen_from(first: u16) -> io::Result<TcpListener> {
-    listen_on_any(first..=first.saturating_add(SEARCH_LEN))
+/// A TCP port on `127.0.0.1`. It is reserved until this is dropped, or the process ends.
+#[derive(Debug)]
+pub struct ReservedPort {
+    address: SocketAddr,
+    _sockets: Vec<Socket>,
 }
 
-/// Returns a free port. Each call of a process returns another one. No call returns the next three ports, which local
-/// clusters use for their other nodes.
-///
-/// # Errors
-/// If there is none.
-pub fn free_port() -> io::Result<u16> {
-    static CALLS: AtomicU32 = AtomicU32::new(0);
-    let range = before_outgoing();
-    let start = std::process::id().wrapping_mul(PROCESS_STEP);
-    let next = || {
-        let offset =
-            start.wrapping_add(CALLS.fetch_add(4, Ordering::Relaxed)) % u32::from(range.end - range.start);
-        range.start + u16::try_from(offset).expect("less than the length of the range")
-    };
-    Ok(listen_on_any((0..SEARCH_LEN).map(|_| next()))?.local_addr()?.port())
-}
-
-fn listen_on_any(ports: impl IntoIterator<Item = u16>) -> io::Result<TcpListener> {
-    let mut last_error = io::Error::from(io::ErrorKind::AddrInUse);
-    for port in ports {
-        match TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port))) {
-            Ok(listener) => return Ok(listener),
-            Err(error) => last_error = error,
-        }
+impl ReservedPort {
+    /// Reserves a port that the system chooses.
+    ///
+    /// # Errors
+    /// If none is free.
+    pub fn any() -> io::Result<ReservedPort> {
+        ReservedPort::new(0)
     }
-    Err(last_error)
-}
 
-fn before_outgoing() -> Range<u16> {
-    let configured = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").ok();
-    let first = configured.and_then(|range| range.split_whitespace().next()?.parse().ok());
-    // Some machines use almost all ports for outgoing connections. Then any port is as good as another.
-    FIRST..first.filter(|first| *first >= FIRST + SEARCH_LEN).unwrap_or(OUTGOING)
+    /// Reserves `first`, or the next free port after it.
+    ///
+    /// # Errors
+    /// The error of the last port, if none of the next 200 is free.
+    pub fn at_or_after(first: u16) -> io::Result<ReservedPort> {
+        let last = first.saturating_add(SEARCH_LEN);
+        let found = (first..last).find_map(|port| ReservedPort::new(port).ok());
+        found.map_or_else(|| ReservedPort::new(last), Ok)
+    }
+
+    fn new(port: u16) -> io::Result<ReservedPort> {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
+        let address = socket.local_addr()?.as_socket().expect("it is bound to an IP address");
+        if !cfg!(target_os = "linux") {
+            return Ok(ReservedPort { address, _sockets: Vec::new() });
+        }
+
+        let lock = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+        lock.bind(&SockAddr::unix(format!("\0quorate-port-{}", address.port()))?)?;
+        Ok(ReservedPort { address, _sockets: vec![socket, lock] })
+    }
+
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Listens on the port. It stays reserved when the listener is closed.
+    ///
+    /// # Errors
+    /// If a server already listens there.
+    pub fn listen(&self) -> io::Result<TcpListener> {
+        TcpListener::bind(self.address)
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{before_outgoing, free_port, listen_from};
+    use super::ReservedPort;
+    use std::net::TcpListener;
 
     #[test]
-    fn a_taken_port_is_skipped() {
-        let taken = listen_from(free_port().expect("a free port")).expect("still free");
-        let port = taken.local_addr().expect("bound").port();
-        let next = listen_from(port).expect("one above is free");
-        assert!(next.local_addr().expect("bound").port() > port);
+    fn a_port_with_a_server_is_skipped() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = server.local_addr().unwrap().port();
+        assert!(ReservedPort::at_or_after(port).unwrap().address().port() > port);
     }
 
     #[test]
-    fn free_ports_differ_and_are_not_for_outgoing_connections() {
-        let first = free_port().expect("a free port");
-        let second = free_port().expect("another one");
-        assert_ne!(first, second);
-        assert!(before_outgoing().contains(&first) && before_outgoing().contains(&second));
+    #[cfg(target_os = "linux")]
+    fn a_port_stays_reserved_while_its_server_is_down() {
+        use socket2::{Domain, Socket, Type};
+        use std::net::TcpStream;
+
+        let reserved = ReservedPort::any().unwrap();
+        let address = reserved.address();
+
+        assert!(TcpStream::connect(address).is_err(), "clients must not wait for a server that is down");
+        assert_ne!(ReservedPort::at_or_after(address.port()).unwrap().address(), address);
+        let other = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        assert!(other.bind(&address.into()).is_err());
+
+        let _server = reserved.listen().unwrap();
+        TcpStream::connect(address).unwrap();
     }
 }

@@ -94,7 +94,7 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     config.redis_followers = Followers::default();
     let network = RegionNetwork::start(ROUND_TRIP, &REGIONS, &mut config.members).await?;
     config.listen_peer = config.members.iter().filter_map(|member| network.node_address(member)).collect();
-    let listener = quorate_os::listen_from(port.unwrap_or(PORT))?;
+    let listener = quorate_os::ReservedPort::at_or_after(port.unwrap_or(PORT))?.listen()?;
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let listener = tokio::net::TcpListener::from_std(listener)?;

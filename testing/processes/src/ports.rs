@@ -11,8 +11,7 @@ use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// The blocks lie between 6697 and 10080, which browsers refuse. That is below the ports for outgoing connections, and
-/// below those that `quorate up` and the demos choose without a reservation.
+/// The blocks lie between 6697 and 10080, which browsers refuse. That is below the ports for outgoing connections.
 const FIRST_PORT: u16 = 6_700;
 const BLOCKS: u16 = 105;
 const BLOCK_LEN: u16 = 32;

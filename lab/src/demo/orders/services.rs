@@ -5,6 +5,7 @@
 
 mod database;
 
+use crate::children::reserve_port;
 use database::Database;
 use http::{Request, Response, StatusCode};
 use http_body_util::Full;
@@ -13,12 +14,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_command::failure::Failure;
+use quorate_os::ReservedPort;
 use quorate_tls::Listener;
 use quorate_types::{Bytes, Lock};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -71,6 +73,8 @@ struct ServiceState {
 /// A running service, or one that is down.
 pub(super) struct Service {
     pub(super) address: SocketAddr,
+    /// It stays reserved while the service is down.
+    _port: ReservedPort,
     state: Arc<ServiceState>,
     server: Option<JoinHandle<()>>,
 }
@@ -89,23 +93,24 @@ impl Service {
             books: Mutex::default(),
             database,
         });
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let mut service = Service { address, state, server: None };
+        let port = reserve_port()?;
+        let mut service = Service { address: port.address(), _port: port, state, server: None };
         service.resume().await?;
         Ok(service)
     }
 
     /// Stops listening, and closes all connections.
-    pub(super) fn go_down(&mut self) {
+    pub(super) async fn go_down(&mut self) {
         if let Some(server) = self.server.take() {
             server.abort();
+            // The listener is closed only when the task has ended.
+            let _ = server.await;
         }
     }
 
     /// Listens again at the same address.
     pub(super) async fn resume(&mut self) -> io::Result<()> {
         let listener = TcpListener::bind(self.address).await?;
-        self.address = listener.local_addr()?;
         self.server = Some(tokio::spawn(serve(listener, self.state.clone())));
         Ok(())
     }

@@ -159,7 +159,7 @@ impl Shop {
         match fault {
             Fault::PaymentSlow => self.payment.slow_down(SLOW),
             Fault::PaymentFast => self.payment.slow_down(Duration::ZERO),
-            Fault::InventoryDown => self.inventory.go_down(),
+            Fault::InventoryDown => self.inventory.go_down().await,
             Fault::InventoryUp => self.inventory.resume().await?,
             Fault::NodeKilled => children.signals.send(0, Signal::Kill),
         }

@@ -1,6 +1,7 @@
 //! The demo's cluster: two nodes in each region, all in this process and with their data in memory.
 
 use super::REGIONS;
+use crate::children::reserve_port;
 use crate::levels::keyspaces::{DECLARATIONS, KEYSPACES};
 use crate::regions::{RegionNetwork, timing};
 use quorate_command::failure::Failure;
@@ -31,11 +32,15 @@ impl Cluster {
     pub(super) async fn start(round_trip: Duration) -> Result<Cluster, Failure> {
         let names =
             (1..=NODES_PER_REGION).flat_map(|number| REGIONS.map(|region| format!("{region}{number}")));
-        let member = |name: String| {
-            let address = format!("127.0.0.1:{}", quorate_os::free_port()?);
-            Ok(Member::new(node_id(TOKEN, &name), &name, &address))
-        };
-        let mut members = names.map(member).collect::<Result<Vec<_>, Failure>>()?;
+        let mut members = Vec::new();
+        // They are reserved until the nodes listen.
+        let mut peer_ports = Vec::new();
+        for name in names {
+            let port = reserve_port()?;
+            members.push(Member::new(node_id(TOKEN, &name), &name, &port.address().to_string()));
+            peer_ports.push(port);
+        }
+
         let network = RegionNetwork::start(round_trip, &REGIONS, &mut members).await?;
         let declarations =
             Declarations::parse(DECLARATIONS).map_err(|error| Failure::new(error.to_string()))?;

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Three members that record only what clients want to be recorded.
 fn start_members(sender: &SpanSender) -> Vec<Running> {
     let member = |name: &str| {
-        let port = quorate_os::free_port().expect("a free port");
+        let port = quorate_processes::free_port().expect("a free port");
         Member::new(node_id(TOKEN, name), name, &format!("127.0.0.1:{port}"))
     };
     let members = ["a", "b", "c"].map(member).to_vec();
