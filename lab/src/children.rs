@@ -3,9 +3,11 @@
 //! A child shuts down cleanly when its standard input closes. So all children stop with their parent, however the
 //! parent exits.
 
+use crate::node_log::NodeLog;
+use futures_util::future::try_join_all;
 use quorate_command::args::flags;
 use quorate_command::failure::Failure;
-use quorate_command::logging::LogArgs;
+use quorate_command::logging::{LOG_VARIABLE, LogArgs};
 use quorate_driver::{Member, PeerSecret, node_id};
 use quorate_os::ReservedPort;
 use quorate_serve::maintenance::MaintenanceArgs;
@@ -13,11 +15,12 @@ use quorate_serve::node::CLOCK_AHEAD;
 use quorate_serve::redis_port::Followers;
 use quorate_serve::traces::TraceArgs;
 use rustix::process::{self, Pid};
-use std::fs;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
@@ -33,6 +36,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 /// A node that shuts down cleanly so soon after its start was removed from the cluster. A restart would not help.
 const NOTHING_TO_DO: Duration = Duration::from_secs(3);
+/// How often the size of a log is checked.
+const ROTATION_INTERVAL: Duration = Duration::from_secs(5);
+/// Demos print their own events in this column.
+const EVENT_INDENT: &str = "        ";
 
 /// Settings that all children share.
 pub(crate) struct ChildrenConfig {
@@ -177,23 +184,25 @@ impl Children {
             if let Some(address) = config.listen_peer.get(position) {
                 arguments.extend(["--listen-peer".to_owned(), address.clone()]);
             }
-            let pid_file = PidFile(config.data.join(&member.name).join(PID_FILE));
-            pid_file.remove();
-            let process = spawn(&program, &arguments)?;
-            starting.push((member.name.clone(), arguments, process, pid_file));
+            let node = Supervisor {
+                name: member.name.clone(),
+                program: program.clone(),
+                arguments,
+                pid_file: PidFile(config.data.join(&member.name).join(PID_FILE)),
+                log: (!config.log.has_output()).then(|| NodeLog::new(&config.data, &member.name)),
+            };
+            node.pid_file.remove();
+            starting.push((node.spawn()?, node));
         }
-        for (name, arguments, mut process, pid_file) in starting {
-            wait_until_ready(&name, &mut process).await?;
-            pid_file.write(&process)?;
+
+        // If one fails, the others may wait for it forever.
+        try_join_all(starting.iter_mut().map(|(process, node)| node.wait_until_ready(process))).await?;
+
+        for (process, node) in starting {
+            let (sender, signals) = mpsc::unbounded_channel();
             children.pids.push(process.id().unwrap_or_default());
-            let program = program.clone();
-            let stop_requested = stopped.clone();
-            let (sender, mut signals) = mpsc::unbounded_channel();
             children.signals.0.push(sender);
-            children.tasks.spawn(async move {
-                watch_over(&name, &program, &arguments, process, pid_file, stop_requested, &mut signals)
-                    .await;
-            });
+            children.tasks.spawn(node.supervise(process, stopped.clone(), signals));
         }
         Ok(children)
     }
@@ -261,103 +270,125 @@ fn arguments(config: &ChildrenConfig, member: &Member, redis: &str) -> Result<Ve
     Ok(arguments)
 }
 
-fn spawn(program: &Path, arguments: &[String]) -> Result<Child, Failure> {
-    let mut command = Command::new(program);
-    // Variables that are meant for another node must not change the settings of these.
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with(quorate_serve::variables::PREFIX) {
-            command.env_remove(name);
-        }
-    }
-    command
-        .args(arguments)
-        .env("QUORATE_LOG", std::env::var("QUORATE_LOG").unwrap_or_else(|_| "warn".to_owned()))
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .process_group(0)
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|error| Failure::new(format!("cannot start {}: {error}", program.display())))
-}
-
-/// Waits until the child reports that it is ready, or exits.
-async fn wait_until_ready(name: &str, process: &mut Child) -> Result<(), Failure> {
-    let Some(output) = process.stdout.take() else { return Ok(()) };
-    let mut lines = BufReader::new(output).lines();
-    loop {
-        match tokio::time::timeout(REASSURANCE, lines.next_line()).await {
-            Ok(Ok(Some(line))) if line.starts_with("ready") => return Ok(()),
-            Ok(_) => {
-                let message = format!("{name} exited before it was ready; see its message above");
-                return Err(Failure::new(message));
-            }
-            Err(_) => eprintln!("{name} is still loading its data …"),
-        }
-    }
-}
-
-async fn watch_over(
-    name: &str,
-    program: &Path,
-    arguments: &[String],
-    mut process: Child,
+/// Starts the process of one node, and restarts it when it exits.
+struct Supervisor {
+    name: String,
+    program: PathBuf,
+    arguments: Vec<String>,
     pid_file: PidFile,
-    mut stopped: watch::Receiver<bool>,
-    signals: &mut mpsc::UnboundedReceiver<Signal>,
-) {
-    let mut started_at = Instant::now();
-    loop {
-        // `Child::wait` closes the child's input, so the input is kept here.
-        let mut input = process.stdin.take();
-        let mut stop = stopped.clone();
-        let ended = async {
-            loop {
-                tokio::select! {
-                    status = process.wait() => return status,
-                    Some(signal) = signals.recv() => signal.send(&process, input.as_mut()).await,
-                }
+    /// `None` with `--log-output`.
+    log: Option<NodeLog>,
+}
+
+impl Supervisor {
+    fn spawn(&self) -> Result<Child, Failure> {
+        let mut command = Command::new(&self.program);
+        // Variables that are meant for another node must not change the settings of these.
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().starts_with(quorate_serve::variables::PREFIX) && name != LOG_VARIABLE {
+                command.env_remove(name);
             }
-        };
-        tokio::select! {
-            status = ended => {
-                pid_file.remove();
-                let has_succeeded = status.as_ref().is_ok_and(std::process::ExitStatus::success);
-                let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-                if has_succeeded && started_at.elapsed() < NOTHING_TO_DO {
-                    eprintln!("{name} exited soon after its start ({how}), as removed members do; it is not restarted");
+        }
+        if let Some(log) = &self.log {
+            command.stderr(log.open()?);
+        }
+
+        command.args(&self.arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let process = command.process_group(0).kill_on_drop(true).spawn();
+        process.map_err(|error| Failure::new(format!("cannot start {}: {error}", self.program.display())))
+    }
+
+    /// Waits until the child reports that it is ready, or exits.
+    async fn wait_until_ready(&self, process: &mut Child) -> Result<(), Failure> {
+        let name = &self.name;
+        let mut lines = BufReader::new(process.stdout.take().expect("it is piped")).lines();
+        loop {
+            match tokio::time::timeout(REASSURANCE, lines.next_line()).await {
+                Ok(Ok(Some(line))) if line.starts_with("ready") => return self.pid_file.write(process),
+                Ok(_) => return Err(Failure::new(format!("{name} did not start: {}", self.last_error()))),
+                Err(_) => eprintln!("{name} is still loading its data …"),
+            }
+        }
+    }
+
+    fn last_error(&self) -> String {
+        let error = self.log.as_ref().and_then(|log| log.last_error().ok());
+        error.unwrap_or_else(|| "see its message above".to_owned())
+    }
+
+    async fn supervise(
+        self,
+        mut process: Child,
+        mut stopped: watch::Receiver<bool>,
+        mut signals: mpsc::UnboundedReceiver<Signal>,
+    ) {
+        let name = &self.name;
+        let mut started_at = Instant::now();
+        while let Some(status) = self.wait_for_exit(&mut process, &mut stopped, &mut signals).await {
+            self.pid_file.remove();
+            let how = match status {
+                Ok(status) if status.success() && started_at.elapsed() < NOTHING_TO_DO => {
+                    eprintln!(
+                        "{name} exited soon after its start, as removed members do; it is not restarted"
+                    );
                     return;
                 }
-                eprintln!("{name} exited ({how}); restarting it in {} s", RESTART_PAUSE.as_secs());
-            }
-            () = stop_requested(&mut stop) => {
-                Signal::Resume.send(&process, None).await;
-                drop(input);
-                if tokio::time::timeout(STOP_TIMEOUT, process.wait()).await.is_err() {
-                    eprintln!("{name} did not stop within {STOP_TIMEOUT:?}; killing it");
-                    let _ = process.kill().await;
+                Ok(status) if status.success() => "has shut down".to_owned(),
+                Ok(status) if status.signal() == Some(process::Signal::KILL.as_raw()) => {
+                    "was killed".to_owned()
                 }
-                return;
+                Ok(status) => format!("has failed ({status}): {}", self.last_error()),
+                Err(error) => format!("has failed: {error}"),
+            };
+            eprintln!("{EVENT_INDENT}{name} {how}; it restarts in {} s", RESTART_PAUSE.as_secs());
+
+            tokio::select! {
+                () = tokio::time::sleep(RESTART_PAUSE) => {}
+                () = stop_requested(&mut stopped) => return,
+            }
+            process = match self.spawn() {
+                Ok(next) => next,
+                Err(failure) => return eprintln!("{name}: {failure}"),
+            };
+            started_at = Instant::now();
+
+            tokio::select! {
+                ready = self.wait_until_ready(&mut process) => match ready {
+                    Ok(()) => eprintln!("{EVENT_INDENT}{name} is running again"),
+                    Err(failure) => eprintln!("{failure}"),
+                },
+                () = stop_requested(&mut stopped) => {}
             }
         }
-        tokio::select! {
-            () = tokio::time::sleep(RESTART_PAUSE) => {}
-            () = stop_requested(&mut stopped) => return,
-        }
-        match spawn(program, arguments) {
-            Ok(next) => (process, started_at) = (next, Instant::now()),
-            Err(failure) => {
-                eprintln!("{name}: {failure}");
-                return;
+    }
+
+    /// Passes signals on until the process exits. `None` if it was shut down on request.
+    async fn wait_for_exit(
+        &self,
+        process: &mut Child,
+        stopped: &mut watch::Receiver<bool>,
+        signals: &mut mpsc::UnboundedReceiver<Signal>,
+    ) -> Option<io::Result<ExitStatus>> {
+        // `Child::wait` closes the child's input, so the input is kept here.
+        let mut input = process.stdin.take();
+        let mut rotation = tokio::time::interval(ROTATION_INTERVAL);
+        loop {
+            tokio::select! {
+                status = process.wait() => return Some(status),
+                Some(signal) = signals.recv() => signal.send(process, input.as_mut()).await,
+                // The node works without its log, so an error is no reason to stop.
+                _ = rotation.tick() => drop(self.log.as_ref().map(NodeLog::rotate)),
+                () = stop_requested(stopped) => break,
             }
         }
-        let ready = tokio::select! {
-            ready = wait_until_ready(name, &mut process) => ready,
-            () = stop_requested(&mut stopped) => continue,
-        };
-        match ready.and_then(|()| pid_file.write(&process)) {
-            Ok(()) => eprintln!("{name} is running again as process {}", process.id().unwrap_or_default()),
-            Err(failure) => eprintln!("{failure}"),
+
+        Signal::Resume.send(process, None).await;
+        drop(input);
+        if tokio::time::timeout(STOP_TIMEOUT, process.wait()).await.is_err() {
+            eprintln!("{} did not stop within {STOP_TIMEOUT:?}; killing it", self.name);
+            let _ = process.kill().await;
         }
+        None
     }
 }
 

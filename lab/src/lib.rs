@@ -8,6 +8,7 @@ pub mod demo;
 mod interactive;
 mod levels;
 pub mod local_cluster;
+mod node_log;
 mod regions;
 mod svg;
 pub mod up;

@@ -3,6 +3,7 @@
 use crate::children::{Children, ChildrenConfig, PID_FILE, reserve_port};
 use crate::interactive;
 use crate::local_cluster::{self, Published};
+use crate::node_log::LOG_DIR;
 use crate::regions::{self, RegionNetwork, round_trip};
 use quorate_api::{ServerOptions, start_sagas};
 use quorate_command::connection::DATA_DIR;
@@ -65,7 +66,7 @@ pub struct Args {
     #[arg(long, conflicts_with = "data")]
     ephemeral: bool,
     /// Run each node in its own process, and write its process ID to DATA/NODE/pid, so that you can kill one; it
-    /// restarts after a few seconds
+    /// restarts after a few seconds. The logs are in DATA/logs
     #[arg(long, conflicts_with = "ephemeral")]
     processes: bool,
     /// A TOML file with `[[keyspace]]` declarations; see `quorate keyspace explain --help` [default: that of the last
@@ -420,6 +421,9 @@ impl Args {
         match self.ephemeral {
             true => println!("\n  data in memory: it is lost when the cluster stops"),
             false => println!("\n  data in {}", self.data.display()),
+        }
+        if self.processes && !self.log.has_output() {
+            println!("  logs in {}", self.data.join(LOG_DIR).display());
         }
         self.warn_of_other_servers(&endpoints, redis_ports);
         if let Some(endpoint) = endpoints.first() {

@@ -179,7 +179,7 @@ fn a_killed_process_comes_back_and_nobody_misses_it() {
     let printed = process.wait_for("To kill a node: ");
     let (_, kill) = printed.lines().last().unwrap().split_once(": ").unwrap();
     assert!(Command::new("sh").args(["-c", kill]).status().unwrap().success());
-    process.wait_for("n1 exited");
+    process.wait_for("n1 was killed");
     assert!(pid().is_err(), "another process may get its id");
     // Commands find the other nodes although nobody names them.
     // The exit code depends on how long an election takes.
@@ -192,6 +192,9 @@ fn a_killed_process_comes_back_and_nobody_misses_it() {
     assert!(found.contains("hello"), "{found}");
     process.wait_for("n1 is running again");
     assert_ne!(pid().unwrap(), first);
+    let [terminal, log] = ["up.log", "quorate-data/logs/n1.log"]
+        .map(|file| std::fs::read_to_string(dir.path().join(file)).unwrap());
+    assert!(!terminal.contains("WARN") && log.contains("ready to serve"), "{terminal}\n{log}");
     redis_response(&redis, "SET visits 1 EX 1000\r\nSET a b\r\n");
     // The node counts keys once it has applied them, which may be a moment after the leader has.
     let deadline = Instant::now() + Duration::from_secs(30);

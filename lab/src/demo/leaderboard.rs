@@ -8,6 +8,7 @@ mod verdict;
 
 use super::lateness::Lateness;
 use crate::children::{Children, ChildrenConfig, Signal};
+use crate::node_log::{LOG_DIR, keep_logs};
 use clients::Game;
 use meter::{Meter, Second, Window};
 use players::{Share, gather};
@@ -91,7 +92,7 @@ impl Args {
             declarations: self.config.clone(),
             ..ChildrenConfig::temporary(dir.path(), &NODES)?
         };
-        eprintln!("starting {} nodes, each in its own process …", NODES.len());
+        eprintln!("starting {} nodes, with logs in {} …", NODES.len(), dir.path().join(LOG_DIR).display());
         let children = Children::start(&config).await?;
         let nodes: Vec<SocketAddr> = config.redis.iter().filter_map(|address| address.parse().ok()).collect();
         let players = self.players as usize;
@@ -100,7 +101,9 @@ impl Args {
         let game = Arc::new(Game { nodes, players, meter: Meter::new(), is_over, is_stopped });
         let lateness = Lateness::start();
         let outcome = tokio::select! {
-            outcome = self.play(&game, &children, &config.members) => outcome,
+            outcome = self.play(&game, &children, &config.members) => {
+                outcome.map_err(|failure| keep_logs(dir.path(), failure))
+            }
             stopped = stop.wait(&[]) => stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
         };
         game.is_over.store(true, Ordering::Relaxed);

@@ -10,9 +10,10 @@ mod verdict;
 use super::lateness::Lateness;
 use super::leaderboard;
 use crate::children::{Children, ChildrenConfig};
+use crate::node_log::{LOG_DIR, keep_logs};
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
-use quorate_command::output::{grouped, print_json};
+use quorate_command::output::{counted, grouped, print_json};
 use quorate_saga::{Saga, Status};
 use quorate_serve::redis_port::Followers;
 use quorate_serve::serving::{self, StopSignals};
@@ -105,8 +106,11 @@ impl Args {
         config.members.truncate(self.nodes.into());
         config.redis.truncate(self.nodes.into());
         config.redis_followers = Followers::Forward;
-        let names: Vec<&str> = config.members.iter().map(|member| member.name.as_str()).collect();
-        eprintln!("starting five services, and in processes of their own: {} …", names.join(", "));
+        let nodes = counted(config.members.len(), "node", "nodes");
+        eprintln!(
+            "starting five services and {nodes}, with logs in {} …",
+            dir.path().join(LOG_DIR).display()
+        );
         let children = Children::start(&config).await?;
         if let Some(in_flight) = self.in_flight {
             let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
@@ -119,7 +123,9 @@ impl Args {
         let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
         let lateness = Lateness::start();
         let outcome = tokio::select! {
-            outcome = self.play(urls.collect(), format!("redis://{}", config.redis.join(",")), &children) => outcome,
+            outcome = self.play(urls.collect(), format!("redis://{}", config.redis.join(",")), &children) => {
+                outcome.map_err(|failure| keep_logs(dir.path(), failure))
+            }
             stopped = stop.wait(&[]) => stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
         };
         let busy = lateness.warning();

@@ -32,6 +32,11 @@ pub struct LogArgs {
 }
 
 impl LogArgs {
+    /// Whether the user has said where log lines go.
+    pub fn has_output(&self) -> bool {
+        self.log_output.is_some()
+    }
+
     /// Starts logging. The level is the one set here, or else `QUORATE_LOG`, or else `usual`.
     ///
     /// # Errors
