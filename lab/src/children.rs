@@ -4,11 +4,12 @@
 //! parent exits.
 
 use crate::node_log::NodeLog;
+use crate::pace::Slowdown;
 use futures_util::future::try_join_all;
 use quorate_command::args::flags;
 use quorate_command::failure::Failure;
 use quorate_command::logging::{LOG_VARIABLE, LogArgs};
-use quorate_driver::{Member, PeerSecret, node_id};
+use quorate_driver::{Member, PeerSecret, Timing, node_id};
 use quorate_os::ReservedPort;
 use quorate_serve::maintenance::MaintenanceArgs;
 use quorate_serve::node::CLOCK_AHEAD;
@@ -60,6 +61,8 @@ pub(crate) struct ChildrenConfig {
     pub(crate) maintenance: MaintenanceArgs,
     pub(crate) log: LogArgs,
     pub(crate) traces: TraceArgs,
+    /// It applies to the election timeout.
+    pub(crate) slowdown: Slowdown,
     /// The ports of all addresses above.
     pub(crate) ports: Arc<[ReservedPort]>,
 }
@@ -69,7 +72,11 @@ impl ChildrenConfig {
     ///
     /// # Errors
     /// A [`Failure`] if there is no free port.
-    pub(crate) fn temporary(dir: &Path, names: &[&str]) -> Result<ChildrenConfig, Failure> {
+    pub(crate) fn temporary(
+        dir: &Path,
+        names: &[&str],
+        slowdown: Slowdown,
+    ) -> Result<ChildrenConfig, Failure> {
         let token = "temporary".to_owned();
         let mut members = Vec::new();
         let mut redis = Vec::new();
@@ -85,6 +92,7 @@ impl ChildrenConfig {
 
         Ok(ChildrenConfig {
             redis,
+            slowdown,
             ports: ports.into(),
             token,
             members,
@@ -255,6 +263,8 @@ fn arguments(config: &ChildrenConfig, member: &Member, redis: &str) -> Result<Ve
     flag("--cluster", cluster.join(","));
     flag("--cluster-token", config.token.clone());
     flag("--peer-secret-file", secret_file(config).display().to_string());
+    let election_timeout = config.slowdown.stretch(Timing::default().election_min);
+    flag("--election-timeout", format!("{}ms", election_timeout.as_millis()));
     if let Some(address) = &config.join {
         flag("--join", address.clone());
     }

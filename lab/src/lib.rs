@@ -9,6 +9,7 @@ mod interactive;
 mod levels;
 pub mod local_cluster;
 mod node_log;
+mod pace;
 mod regions;
 mod svg;
 pub mod up;

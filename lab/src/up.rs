@@ -4,6 +4,7 @@ use crate::children::{Children, ChildrenConfig, PID_FILE, reserve_port};
 use crate::interactive;
 use crate::local_cluster::{self, Published};
 use crate::node_log::LOG_DIR;
+use crate::pace::Slowdown;
 use crate::regions::{self, RegionNetwork, round_trip};
 use quorate_api::{ServerOptions, start_sagas};
 use quorate_command::connection::DATA_DIR;
@@ -270,6 +271,7 @@ impl Args {
             token: cluster.token,
             members,
             join: None,
+            slowdown: Slowdown::NONE,
             listen_peer: Vec::new(),
             redis: redis_ports.iter().copied().map(redis_address).collect(),
             ports: [ports.clients, ports.redis, ports.peers].into_iter().flatten().collect(),

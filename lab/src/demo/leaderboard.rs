@@ -6,9 +6,9 @@ mod meter;
 mod players;
 mod verdict;
 
-use super::lateness::Lateness;
 use crate::children::{Children, ChildrenConfig, Signal};
 use crate::node_log::{LOG_DIR, keep_logs};
+use crate::pace::{Slowdown, lowered_rate};
 use clients::Game;
 use meter::{Meter, Second, Window};
 use players::{Share, gather};
@@ -44,7 +44,7 @@ pub(super) struct Args {
     /// Number of players
     #[arg(long, value_name = "N", default_value = "100000", value_parser = clap::value_parser!(u32).range(100..=50_000_000))]
     players: u32,
-    /// Score updates per second
+    /// Score updates per second; fewer if this machine cannot keep up
     #[arg(long, value_name = "N", default_value = "10000", value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
     /// How long clients raise scores
@@ -87,10 +87,13 @@ impl Args {
 
     async fn go(self) -> Result<(), Failure> {
         let mut stop = StopSignals::listen()?;
+        let slowdown = Slowdown::measure();
+        slowdown.announce("election timeouts");
+
         let dir = tempfile::Builder::new().prefix("quorate-demo-").tempdir()?;
         let config = ChildrenConfig {
             declarations: self.config.clone(),
-            ..ChildrenConfig::temporary(dir.path(), &NODES)?
+            ..ChildrenConfig::temporary(dir.path(), &NODES, slowdown)?
         };
         eprintln!("starting {} nodes, with logs in {} …", NODES.len(), dir.path().join(LOG_DIR).display());
         let children = Children::start(&config).await?;
@@ -99,7 +102,6 @@ impl Args {
         let is_over = AtomicBool::new(false);
         let is_stopped = AtomicBool::new(false);
         let game = Arc::new(Game { nodes, players, meter: Meter::new(), is_over, is_stopped });
-        let lateness = Lateness::start();
         let outcome = tokio::select! {
             outcome = self.play(&game, &children, &config.members) => {
                 outcome.map_err(|failure| keep_logs(dir.path(), failure))
@@ -108,9 +110,8 @@ impl Args {
         };
         game.is_over.store(true, Ordering::Relaxed);
         game.is_stopped.store(true, Ordering::Relaxed);
-        let busy = lateness.warning();
         children.stop().await;
-        self.report(&outcome?, busy.as_deref())
+        self.report(&outcome?)
     }
 
     async fn play(
@@ -199,17 +200,17 @@ impl Args {
         Ok(killed)
     }
 
-    fn report(&self, played: &GameResults, busy: Option<&str>) -> Result<(), Failure> {
+    fn report(&self, played: &GameResults) -> Result<(), Failure> {
+        let all = Second::of(&played.all);
+        let per_second = all.updates as f64 / played.seconds.len().max(1) as f64;
         let title = format!(
             "{} players, {} updates per second",
             grouped(self.players.into()),
-            grouped(self.rate.into())
+            grouped(per_second.round() as u64)
         );
         let svg = chart::draw(&title, &played.seconds, &played.events);
         std::fs::write(&self.chart, svg)
             .map_err(|source| Failure::File { path: self.chart.clone(), source })?;
-        let all = Second::of(&played.all);
-        let per_second = all.updates as f64 / played.seconds.len().max(1) as f64;
         if self.json {
             let value = json!({
                 "players": self.players,
@@ -224,7 +225,6 @@ impl Args {
                 "longest_gap_ms": played.gap.as_millis() as u64,
                 "sent_again": played.all.repeated,
                 "lost": 0,
-                "too_busy": busy,
                 "chart": self.chart.display().to_string(),
             });
             return Ok(print_json(&value)?);
@@ -239,17 +239,23 @@ impl Args {
         println!("  longest time without any update: {} ms", played.gap.as_millis());
         println!("No acknowledged score was lost, and all {} ranks are exact.", grouped(self.players.into()));
         println!("{} shows a chart of latency over time.", self.chart.display());
-        busy.iter().for_each(|busy| println!("{busy}"));
+        if let Some(notice) = lowered_rate(per_second, self.rate, "updates per second") {
+            eprintln!("{notice}");
+        }
         Ok(())
     }
 }
 
-/// The position of the leader.
+/// The position of the leader. An election may be under way.
 async fn leader(nodes: &[SocketAddr]) -> Result<usize, Failure> {
-    for (position, node) in nodes.iter().enumerate() {
-        if clients::is_leader(*node).await.unwrap_or(false) {
-            return Ok(position);
+    let since = Instant::now();
+    while since.elapsed() < RETURN_TIMEOUT {
+        for (position, node) in nodes.iter().enumerate() {
+            if clients::is_leader(*node).await.unwrap_or(false) {
+                return Ok(position);
+            }
         }
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     Err(Failure::new("no node reports that it is the leader"))
 }
@@ -275,6 +281,7 @@ async fn all(tasks: Vec<GameState>) -> Result<Vec<Share>, Failure> {
     Ok(shares)
 }
 
-fn ended<T>(outcome: Result<Result<T, String>, tokio::task::JoinError>) -> Result<T, Failure> {
+/// The result of a task.
+pub(super) fn ended<T>(outcome: Result<Result<T, String>, tokio::task::JoinError>) -> Result<T, Failure> {
     outcome.map_err(|error| Failure::new(error.to_string()))?.map_err(Failure::new)
 }

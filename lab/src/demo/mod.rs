@@ -2,7 +2,6 @@
 
 mod cascade;
 mod commit;
-mod lateness;
 mod leaderboard;
 mod orders;
 mod partition;

@@ -7,10 +7,10 @@ mod shop;
 mod throughput;
 mod verdict;
 
-use super::lateness::Lateness;
 use super::leaderboard;
 use crate::children::{Children, ChildrenConfig};
 use crate::node_log::{LOG_DIR, keep_logs};
+use crate::pace::{Slowdown, lowered_rate};
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, grouped, print_json};
@@ -36,6 +36,12 @@ const FAULTS: [(u32, Fault); 5] = [
     (75, Fault::NodeKilled),
 ];
 
+/// If it takes longer to place and approve an order, the cluster is overloaded, and new customers stay away. The faults
+/// of the services do not change that time.
+const CHECKOUT_TIME: Duration = Duration::from_millis(100);
+/// So many customers may always order at the same time.
+const CUSTOMERS_MIN: usize = 4;
+
 /// Take orders over several services, and lose none halfway
 ///
 /// Starts a temporary cluster and five small HTTP services. Each order reserves goods and books a courier at the same
@@ -54,7 +60,7 @@ const FAULTS: [(u32, Fault); 5] = [
   quorate demo orders --postgres postgres://postgres@127.0.0.1/postgres
   quorate demo orders --json")]
 pub(super) struct Args {
-    /// Orders per minute
+    /// Orders per minute; fewer if this machine cannot keep up
     #[arg(long, value_name = "N", default_value = "5000", value_parser = clap::value_parser!(u32).range(60..=100_000))]
     per_minute: u32,
     /// How long customers place orders
@@ -101,8 +107,11 @@ impl Args {
 
     async fn go(self) -> Result<(), Failure> {
         let mut stop = StopSignals::listen()?;
+        let slowdown = Slowdown::measure();
+        slowdown.announce("election timeouts");
+
         let dir = tempfile::Builder::new().prefix("quorate-demo-").tempdir()?;
-        let mut config = ChildrenConfig::temporary(dir.path(), &leaderboard::NODES)?;
+        let mut config = ChildrenConfig::temporary(dir.path(), &leaderboard::NODES, slowdown)?;
         config.members.truncate(self.nodes.into());
         config.redis.truncate(self.nodes.into());
         config.redis_followers = Followers::Forward;
@@ -121,48 +130,63 @@ impl Args {
             return outcome;
         }
         let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
-        let lateness = Lateness::start();
         let outcome = tokio::select! {
             outcome = self.play(urls.collect(), format!("redis://{}", config.redis.join(",")), &children) => {
                 outcome.map_err(|failure| keep_logs(dir.path(), failure))
             }
             stopped = stop.wait(&[]) => stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
         };
-        let busy = lateness.warning();
         children.stop().await;
-        self.report(&outcome?, busy.as_deref())
+
+        let ended = outcome?;
+        self.report(&ended)?;
+        if let Some(notice) =
+            lowered_rate(self.reached_rate(ended.sagas.len()), self.per_minute, "orders per minute")
+        {
+            eprintln!("{notice}");
+        }
+        Ok(())
+    }
+
+    /// In orders per minute.
+    fn reached_rate(&self, orders: usize) -> f64 {
+        orders as f64 * 60.0 / self.duration.as_secs_f64()
     }
 
     async fn play(&self, nodes: Vec<String>, redis: String, children: &Children) -> Result<Ended, Failure> {
         let mut shop = Shop::open(nodes, self.postgres.as_ref(), Some(&redis)).await?;
         let started = Instant::now();
-        let mut orders = tokio::time::interval(Duration::from_secs(60) / self.per_minute);
+        let interval = Duration::from_secs(60) / self.per_minute;
+        let customers_max = (CHECKOUT_TIME.div_duration_f64(interval) as usize).max(CUSTOMERS_MIN);
+        let mut orders = tokio::time::interval(interval);
         let mut seconds = tokio::time::interval(Duration::from_secs(1));
         let mut faults = FAULTS.into_iter().filter(|_| self.bad_orders.is_none()).peekable();
         shop.set_bad_orders(self.bad_orders.unwrap_or_default());
         let mut placing = JoinSet::new();
         let mut count = 0;
         let mut caused = Vec::new();
+        let mut placed = Vec::new();
+
         while started.elapsed() < self.duration {
             tokio::select! {
-                _ = orders.tick() => {
+                Some(order) = placing.join_next() => placed.push(leaderboard::ended(order)?),
+                _ = orders.tick() => if placing.len() < customers_max {
                     placing.spawn(shop.place(count));
                     count += 1;
-                }
+                },
                 _ = seconds.tick() => eprintln!("{:>4} s  {}", started.elapsed().as_secs(), shop.progress(count)),
             }
             let percent = started.elapsed().as_millis() * 100 / self.duration.as_millis().max(1);
-            if let Some((_, fault)) = faults.next_if(|(begins, _)| percent >= u128::from(*begins)) {
+            while let Some((_, fault)) = faults.next_if(|(begins, _)| percent >= u128::from(*begins)) {
                 eprintln!("        {}", fault.describe());
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
                 caused.push((now.as_millis() as u64, fault.describe()));
                 shop.cause(fault, children).await?;
             }
         }
-        let mut placed = Vec::new();
+
         while let Some(order) = placing.join_next().await {
-            let order = order.map_err(|error| Failure::new(error.to_string()))?;
-            placed.push(order.map_err(Failure::new)?);
+            placed.push(leaderboard::ended(order)?);
         }
         eprintln!("        no more orders; waiting until each one has ended …");
         let (sagas, repaired) = self.finish(&shop, count).await?;
@@ -208,7 +232,7 @@ impl Args {
         percentiles(sagas.values().filter(is_measured).map(took_ms))
     }
 
-    fn report(&self, ended: &Ended, busy: Option<&str>) -> Result<(), Failure> {
+    fn report(&self, ended: &Ended) -> Result<(), Failure> {
         let Ended { sagas, books, repaired, placed, .. } = ended;
         if let Some(path) = &self.html {
             std::fs::write(path, page::page(ended))
@@ -236,7 +260,7 @@ impl Args {
                 "ended_p50_ms": total[0], "ended_p99_ms": total[1],
                 "good_p50_ms": good[0], "good_p99_ms": good[1],
                 "requests": services.iter().map(|(_, books)| books.requests).sum::<u64>(),
-                "too_busy": busy,
+                "orders_per_minute": self.reached_rate(sagas.len()),
             });
             return Ok(print_json(&value)?);
         }
@@ -274,7 +298,6 @@ impl Args {
         );
         println!("  until an order was accepted:      p50 {} ms, p99 {} ms", waited[0], waited[1]);
         println!("  until it was confirmed or undone: p50 {} ms, p99 {} ms", total[0], grouped(total[1]));
-        busy.iter().for_each(|busy| println!("{busy}"));
         Ok(())
     }
 }

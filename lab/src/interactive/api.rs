@@ -140,9 +140,9 @@ async fn grow(lab: &Lab, step: &str) -> Result<Value, Failure> {
         old.stop().await;
     }
     match (step, &mut *growing) {
-        ("start", none) => none.insert(GrowingCluster::start().await?).health().await,
+        ("start", none) => none.insert(GrowingCluster::start(lab.slowdown).await?).health().await,
         ("join", Some(cluster)) => {
-            cluster.join().await?;
+            cluster.join(lab.slowdown).await?;
             cluster.health().await
         }
         ("watch", Some(cluster)) => cluster.health().await,

@@ -1,6 +1,7 @@
 //! A second cluster, which a node joins. The other lessons need a cluster of exactly three nodes.
 
 use crate::children::{Children, ChildrenConfig};
+use crate::pace::Slowdown;
 use bytes::Bytes;
 use http::{Method, Request};
 use quorate_command::failure::Failure;
@@ -32,9 +33,9 @@ pub(super) struct GrowingCluster {
 
 impl GrowingCluster {
     /// Starts three nodes with one shard that is too large.
-    pub(super) async fn start() -> Result<GrowingCluster, Failure> {
+    pub(super) async fn start(slowdown: Slowdown) -> Result<GrowingCluster, Failure> {
         let dir = tempfile::Builder::new().prefix("quorate-lab-").tempdir()?;
-        let mut config = ChildrenConfig::temporary(dir.path(), &["n1", "n2", "n3"])?;
+        let mut config = ChildrenConfig::temporary(dir.path(), &["n1", "n2", "n3"], slowdown)?;
         config.redis_followers = Followers::default();
         std::fs::write(config.declarations.insert(dir.path().join("keyspaces.toml")), DECLARATIONS)?;
         let url = config.members[0].client_urls.concat();
@@ -49,9 +50,9 @@ impl GrowingCluster {
     }
 
     /// Adds the fourth node, unless it runs.
-    pub(super) async fn join(&mut self) -> Result<(), Failure> {
+    pub(super) async fn join(&mut self, slowdown: Slowdown) -> Result<(), Failure> {
         if self.children.len() == 1 {
-            let mut config = ChildrenConfig::temporary(self.dir.path(), &["n4"])?;
+            let mut config = ChildrenConfig::temporary(self.dir.path(), &["n4"], slowdown)?;
             config.join = Some(self.peer_address.clone());
             let member = json!({ "peerURLs": config.members[0].peer_urls });
             self.call(Method::POST, "/v3/cluster/member/add", member.to_string()).await?;

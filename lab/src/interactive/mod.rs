@@ -14,6 +14,8 @@ use crate::children::{Children, ChildrenConfig, Signal, Signals};
 use crate::levels::clients::{self, Connection, SharedState};
 use crate::levels::keyspaces::{DECLARATIONS, KEYSPACES};
 use crate::levels::{REGIONS, verdict};
+use crate::node_log::LOG_DIR;
+use crate::pace::Slowdown;
 use crate::regions::{Link, RegionNetwork};
 use bytes::Bytes;
 use http::Request;
@@ -21,7 +23,7 @@ use quorate_check::explain;
 use quorate_check::history::Recorder;
 use quorate_command::failure::Failure;
 use quorate_health::status::{NodeStatus, ReplicaStatus};
-use quorate_http::HttpClient;
+use quorate_http::{HttpClient, HttpError};
 use quorate_serve::redis_port::Followers;
 use quorate_serve::serving::StopSignals;
 use quorate_types::Lock;
@@ -29,6 +31,7 @@ use recording::Actions;
 use screen::{NodeState, Screen, Verdict};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -53,10 +56,13 @@ const STATUS_LEN_MAX_BYTES: usize = 1 << 20;
 const RECORDING_MAX: Duration = Duration::from_secs(3 * 60);
 /// How long the keyspaces may take to be empty after a check.
 const EMPTY_TIMEOUT: Duration = Duration::from_secs(20);
+/// What a busy machine changes.
+const STRETCHED: &str = "election timeouts and the pauses between requests";
 
 pub(crate) struct Lab {
     network: RegionNetwork,
     signals: Signals,
+    slowdown: Slowdown,
     http: HttpClient,
     /// Where each node serves clients.
     urls: Vec<String>,
@@ -86,10 +92,11 @@ struct Session {
 /// A [`Failure`] if the cluster does not start, or `port` is not free.
 pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     let mut stop = StopSignals::listen()?;
+    let slowdown = Slowdown::measure();
     let dir = tempfile::Builder::new().prefix("quorate-lab-").tempdir()?;
     let declarations = dir.path().join("keyspaces.toml");
     std::fs::write(&declarations, DECLARATIONS)?;
-    let mut config = ChildrenConfig::temporary(dir.path(), &REGIONS)?;
+    let mut config = ChildrenConfig::temporary(dir.path(), &REGIONS, slowdown)?;
     config.declarations = Some(declarations);
     config.redis_followers = Followers::default();
     let network = RegionNetwork::start(ROUND_TRIP, &REGIONS, &mut config.members).await?;
@@ -104,8 +111,8 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     };
     let redis: Vec<SocketAddr> = config.redis.iter().filter_map(|address| address.parse().ok()).collect();
     let urls: Vec<String> = config.members.iter().flat_map(|member| member.client_urls.clone()).collect();
-    let scene = Arc::new(SharedState::new(redis.clone(), TIMEOUT, PAUSE));
-    let screen = Screen::new(&urls);
+    let scene = Arc::new(SharedState::new(redis.clone(), TIMEOUT, slowdown.stretch(PAUSE)));
+    let screen = Screen::new(&urls, slowdown.notice(STRETCHED));
     let shown = watch::Sender::new(screen.json().into());
     let state = Session {
         clients: start_clients(&scene),
@@ -116,23 +123,19 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
         proofs: BTreeMap::new(),
         screen,
     };
-    let http = HttpClient::default();
     let lab = Arc::new(Lab {
         network,
         signals: children.signals.clone(),
-        http,
+        slowdown,
+        http: HttpClient::default(),
         urls,
         redis,
         state: Mutex::new(state),
         growing: tokio::sync::Mutex::default(),
         shown,
     });
-    if let Some(notice) = quorate_command::SLOW_BUILD {
-        println!("{notice}\n");
-    }
-    println!(
-        "The lab is ready: open http://{address}/ in a browser.\n\nCtrl-C stops it and deletes its data."
-    );
+    greet(address, dir.path(), slowdown);
+
     let page = tokio::spawn(api::serve(listener, lab.clone()));
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -150,6 +153,16 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     }
     children.stop().await;
     stopped
+}
+
+fn greet(address: SocketAddr, data: &Path, slowdown: Slowdown) {
+    slowdown.announce(STRETCHED);
+    if let Some(notice) = quorate_command::SLOW_BUILD {
+        println!("{notice}\n");
+    }
+    println!("The lab is ready: open http://{address}/ in a browser.\n");
+    println!("The logs of its nodes are in {}.", data.join(LOG_DIR).display());
+    println!("Ctrl-C stops it and deletes its data.");
 }
 
 fn start_clients(scene: &Arc<SharedState>) -> JoinSet<()> {
@@ -172,18 +185,16 @@ impl Lab {
 
     /// Updates what the page shows.
     async fn tick(&self) {
-        let leads = futures_util::future::join_all(self.urls.iter().map(|url| self.leads(url))).await;
+        let states = futures_util::future::join_all(self.urls.iter().map(|url| self.state_of(url))).await;
         let mut state = self.state.hold();
         let Session { scene, is_paused, clocks_ahead, screen, .. } = &mut *state;
-        let nodes = leads.into_iter().zip(is_paused).map(|(leads, is_paused)| match leads {
-            _ if *is_paused => NodeState::Paused,
-            Some(leads) => NodeState::Running { leads },
-            None => NodeState::Stopped,
-        });
-        screen.set_nodes(nodes.collect(), *clocks_ahead);
+        for (position, node) in states.into_iter().enumerate() {
+            let node = if is_paused[position] { Some(NodeState::Paused) } else { node };
+            screen.set_node(position, node, clocks_ahead[position]);
+        }
         screen.set_network(&self.network.cut_links(), self.network.round_trip());
         if !scene.is_over.load(Ordering::Relaxed) {
-            screen.add(&scene.observations);
+            screen.add(&scene.observations, scene.pause);
             if scene.observations.now() > RECORDING_MAX {
                 scene.is_over.store(true, Ordering::Relaxed);
                 screen.verdict = Verdict::Due;
@@ -192,16 +203,19 @@ impl Lab {
         self.shown.send_replace(screen.json().into());
     }
 
-    /// The keyspaces that a node leads; `None` if it does not respond.
-    async fn leads(&self, url: &str) -> Option<Vec<String>> {
+    /// `None` if the node is slow to respond, as on a busy machine.
+    async fn state_of(&self, url: &str) -> Option<NodeState> {
         let request = Request::get(format!("{url}/v1/status")).body(Bytes::new()).ok()?;
-        let response = self.http.send(request, STATUS_TIMEOUT, STATUS_LEN_MAX_BYTES).await.ok()?;
+        let response = match self.http.send(request, STATUS_TIMEOUT, STATUS_LEN_MAX_BYTES).await {
+            Err(HttpError::Unreached(_)) => return Some(NodeState::Stopped),
+            response => response.ok()?,
+        };
         let status: NodeStatus = serde_json::from_slice(response.body()).ok()?;
         let led = status.keyspaces.into_iter().filter(|keyspace| {
             let replica = keyspace.shards.first().and_then(|shard| shard.replica.as_ref());
             replica.is_some_and(ReplicaStatus::is_leader)
         });
-        Some(led.map(|keyspace| keyspace.name).collect())
+        Some(NodeState::Running { leads: led.map(|keyspace| keyspace.name).collect() })
     }
 
     fn set_link(&self, link: Link, is_cut: bool) {
@@ -275,7 +289,7 @@ impl Lab {
             ),
         };
         state.proofs = proofs;
-        state.scene = Arc::new(SharedState::new(self.redis.clone(), TIMEOUT, PAUSE));
+        state.scene = Arc::new(SharedState::new(self.redis.clone(), TIMEOUT, scene.pause));
         state.clients = start_clients(&state.scene);
         state.screen.begin();
     }

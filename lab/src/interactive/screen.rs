@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// How many results of the past the page shows for each node and keyspace.
 const PAST_MAX: usize = 150;
-/// What the page shows as now. A client reads and writes once in this time, even if it waits long for each response.
-const RECENT: Duration = Duration::from_millis(1600);
+/// A client gets the responses to a read and a write in this time, even if one of them times out.
+const RESPONSES: Duration = Duration::from_millis(1100);
 const STALE: Duration = Duration::from_secs(1);
 
 /// What each level guarantees, in the order of the keyspaces.
@@ -75,11 +75,13 @@ pub(super) struct Screen {
     round_trip: Duration,
     strips: [[Strip; REGIONS.len()]; KEYSPACES.len()],
     recorded: usize,
+    /// How the lab has adapted to a busy machine.
+    notice: Option<String>,
     pub(super) verdict: Verdict,
 }
 
 impl Screen {
-    pub(super) fn new(urls: &[String]) -> Screen {
+    pub(super) fn new(urls: &[String], notice: Option<String>) -> Screen {
         Screen {
             urls: urls.to_vec(),
             nodes: vec![NodeState::Stopped; REGIONS.len()],
@@ -88,13 +90,17 @@ impl Screen {
             round_trip: Duration::ZERO,
             strips: Default::default(),
             recorded: 0,
+            notice,
             verdict: Verdict::Nothing,
         }
     }
 
-    pub(super) fn set_nodes(&mut self, nodes: Vec<NodeState>, clocks_ahead: [Duration; REGIONS.len()]) {
-        self.nodes = nodes;
-        self.clocks_ahead = clocks_ahead;
+    /// Without a new `state`, the node keeps its last one.
+    pub(super) fn set_node(&mut self, position: usize, state: Option<NodeState>, clock_ahead: Duration) {
+        if let Some(state) = state {
+            self.nodes[position] = state;
+        }
+        self.clocks_ahead[position] = clock_ahead;
     }
 
     pub(super) fn set_network(&mut self, cut: &BTreeSet<Link>, round_trip: Duration) {
@@ -107,10 +113,12 @@ impl Screen {
         self.recorded = 0;
     }
 
-    /// Adds what clients got recently.
-    pub(super) fn add(&mut self, observations: &Observations) {
+    /// Adds what clients got in their last round. They wait for `pause` after each request.
+    pub(super) fn add(&mut self, observations: &Observations, pause: Duration) {
+        // Before the end of the first round, a missing response is no error.
+        let Some(since) = observations.now().checked_sub(RESPONSES + 2 * pause) else { return };
+
         let requests = observations.requests();
-        let since = observations.now().saturating_sub(RECENT);
         self.recorded = requests.len();
         let recent = requests.iter().rev().take_while(|request| request.ended >= since);
         let recent: Vec<&Request> = recent.collect();
@@ -152,6 +160,7 @@ impl Screen {
             "links": links.collect::<Vec<_>>(),
             "round_trip_ms": self.round_trip.as_millis() as u64,
             "keyspaces": keyspaces.collect::<Vec<_>>(),
+            "notice": self.notice,
             "recorded": self.recorded,
             "verdict": self.verdict.json(),
         })

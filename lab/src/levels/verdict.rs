@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 /// How long the nodes may take to agree after the last request.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The faults have ended, so only a busy machine delays the last reads.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(50);
 /// Many times what the check of a demo takes.
 const STEPS_MAX: u64 = 1 << 32;
@@ -48,7 +50,7 @@ pub(crate) async fn agreement(scene: &SharedState) -> Result<Vec<ReadResult>, St
     let mut agreed = Vec::new();
     for (number, keyspace) in KEYSPACES.iter().enumerate() {
         let mut nodes: Vec<Connection> =
-            scene.nodes.iter().map(|node| Connection::new(*node, number, scene.timeout)).collect();
+            scene.nodes.iter().map(|node| Connection::new(*node, number, READ_TIMEOUT)).collect();
         let since = Instant::now();
         loop {
             let mut all = Vec::new();

@@ -8,7 +8,7 @@ mod traces;
 mod users;
 mod verdict;
 
-use super::lateness::Lateness;
+use crate::pace::Slowdown;
 use query::Queries;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json};
@@ -79,12 +79,14 @@ impl Args {
 
     async fn go(self) -> Result<(), Failure> {
         let mut stop = StopSignals::listen()?;
+        let slowdown = Slowdown::measure();
+        slowdown.announce("the seconds of this demo");
+
         let url = self.postgres.as_deref();
         let shops = [
-            Shop::open(&Setup::usual(), Queries::open(url).await?),
-            Shop::open(&Setup::protected(), Queries::open(url).await?),
+            Shop::open(&Setup::usual(), Queries::open(url).await?, slowdown),
+            Shop::open(&Setup::protected(), Queries::open(url).await?, slowdown),
         ];
-        let lateness = Lateness::start();
         let seconds = tokio::select! {
             seconds = compare(&shops, PHASES, !self.json) => seconds,
             stopped = stop.wait(&[]) => return stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
@@ -99,21 +101,21 @@ impl Args {
             written.map_err(|source| Failure::File { path: path.clone(), source })?;
         }
         let verdict = verdict::check(goodput[0], goodput[1]);
-        // Then, a failure says nothing about the shops.
-        let busy = lateness.warning().filter(|_| verdict.is_err());
         if self.json {
             let shop = |position: usize| json!({ "served_percent": goodput[position], "seconds": seconds[position] });
             print_json(&json!({
                 "without_policies": shop(0),
                 "with_policies": shop(1),
-                "holds": busy.is_none().then_some(verdict.is_ok()),
-                "too_busy": busy,
+                "holds": verdict.is_ok(),
+                "slowdown": slowdown.0,
             }))?;
         } else {
             println!("{}", summary(&seconds, goodput, verdict.is_ok()));
             println!("{} shows both shops.", self.chart.display());
         }
-        verdict.map_err(|error| Failure::new(busy.unwrap_or(error)))
+        verdict.map_err(|error| {
+            Failure::new(format!("{error}; if this machine became busy meanwhile, run the demo again"))
+        })
     }
 }
 
@@ -125,19 +127,19 @@ async fn compare(shops: &[Arc<Shop>; 2], phases: Phases, is_shown: bool) -> [Vec
         tasks.spawn(users::visit(shop.clone(), log.clone(), phases));
     }
     if is_shown {
-        tasks.spawn(show(logs.clone()));
+        tasks.spawn(show(logs.clone(), shops[0].slowdown));
     }
     while tasks.join_next().await.is_some() {}
     logs.map(|log| log.seconds())
 }
 
 /// Prints a line for each second.
-async fn show(logs: [Arc<Log>; 2]) {
+async fn show(logs: [Arc<Log>; 2], slowdown: Slowdown) {
     println!("Two shops with a gateway, six services and a database get the same requests.\n");
     println!("{:>20}{:^26}{:^26}", "", "without policies", "with policies");
     for second in 0..PHASES.end {
         // Users wait for up to a second, so the result of a second is known after the next one.
-        sleep(Duration::from_secs(if second == 0 { 2 } else { 1 })).await;
+        sleep(slowdown.stretch(Duration::from_secs(if second == 0 { 2 } else { 1 }))).await;
         let event = match second {
             0 => "all is well",
             second if second == PHASES.slow => "one query is slow",
@@ -189,15 +191,18 @@ fn summary(seconds: &[Vec<Second>; 2], goodput: [Goodput; 2], is_as_expected: bo
 
 #[cfg(test)]
 mod tests {
-    use super::{Goodput, Phases, Queries, Setup, Shop, compare, verdict};
+    use super::{Goodput, Phases, Queries, Setup, Shop, Slowdown, compare, verdict};
 
     /// In virtual time. The queues, timeouts and retries are the same.
     #[tokio::test(start_paused = true)]
     async fn the_shop_collapses_only_without_policies() {
         let phases = Phases { slow: 2, repaired: 6, end: 14 };
-        let shops = [Setup::usual(), Setup::protected()].map(|setup| Shop::open(&setup, Queries::Simulated));
-        let seconds = compare(&shops, phases, false).await;
-        let [usual, protected] = seconds.map(|seconds| Goodput::of(&seconds, &phases));
-        assert_eq!(verdict::check(usual, protected), Ok(()), "{usual:?} {protected:?}");
+        for slowdown in [Slowdown::NONE, Slowdown(4)] {
+            let shops = [Setup::usual(), Setup::protected()]
+                .map(|setup| Shop::open(&setup, Queries::Simulated, slowdown));
+            let seconds = compare(&shops, phases, false).await;
+            let [usual, protected] = seconds.map(|seconds| Goodput::of(&seconds, &phases));
+            assert_eq!(verdict::check(usual, protected), Ok(()), "{usual:?} {protected:?}");
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! The queries of the shop: pauses in this process, or in a real database.
 
+use crate::pace::Slowdown;
 use quorate_command::failure::Failure;
 use quorate_postgres::Pool;
 use quorate_resilience::Outcome;
@@ -37,8 +38,8 @@ impl Queries {
     }
 
     /// Runs a query. PostgreSQL cancels it at the deadline.
-    pub(super) async fn run(&self, is_slow: bool, deadline: Option<Instant>) -> Outcome {
-        let time = if is_slow { SLOW_QUERY } else { QUERY };
+    pub(super) async fn run(&self, is_slow: bool, slowdown: Slowdown, deadline: Option<Instant>) -> Outcome {
+        let time = slowdown.stretch(if is_slow { SLOW_QUERY } else { QUERY });
         match self {
             Queries::Simulated => {
                 sleep(time).await;

@@ -5,6 +5,7 @@
 use super::query::{DATABASE_CONNECTIONS, Queries};
 use super::server::Server;
 use super::traces::{Context, Span, Traces};
+use crate::pace::Slowdown;
 use quorate_resilience::driver::{Caller, NoResponse, Options, Try};
 use quorate_resilience::{BreakerPolicy, LimitPolicy, Outcome, Policy, RetryPolicy};
 use std::sync::Arc;
@@ -62,6 +63,21 @@ impl Setup {
     }
 }
 
+fn stretched(mut policy: Policy, slowdown: Slowdown) -> Policy {
+    let mut times_ms = vec![&mut policy.timeout_ms, &mut policy.attempt_timeout_ms];
+    if let Some(retry) = &mut policy.retry {
+        times_ms.extend([&mut retry.pause_ms, &mut retry.pause_max_ms]);
+    }
+    if let Some(breaker) = &mut policy.breaker {
+        times_ms.extend([&mut breaker.window_ms, &mut breaker.open_ms, &mut breaker.open_max_ms]);
+    }
+
+    for time_ms in times_ms {
+        *time_ms *= u64::from(slowdown.0);
+    }
+    policy
+}
+
 struct Service {
     server: Arc<Server>,
     /// Used by the gateway.
@@ -78,13 +94,16 @@ pub(super) struct Shop {
     /// Whether the query of the reports has lost its index.
     pub(super) is_slow: AtomicBool,
     pub(super) traces: Arc<Traces>,
+    /// It applies to all times, so the shop behaves the same with fewer requests per second.
+    pub(super) slowdown: Slowdown,
     is_informed: bool,
 }
 
 impl Shop {
-    pub(super) fn open(setup: &Setup, queries: Queries) -> Arc<Shop> {
+    pub(super) fn open(setup: &Setup, queries: Queries, slowdown: Slowdown) -> Arc<Shop> {
         let caller = |policy: &Policy, seed| {
-            Caller::new(policy.clone(), &["one".into()], seed).expect("the policies are valid")
+            Caller::new(stretched(policy.clone(), slowdown), &["one".into()], seed)
+                .expect("the policies are valid")
         };
         let service = |number: usize| Service {
             server: Server::new(SERVICE_WORKERS),
@@ -98,6 +117,7 @@ impl Shop {
             queries: Arc::new(queries),
             is_slow: AtomicBool::new(false),
             traces: Traces::new(),
+            slowdown,
             is_informed: setup.is_informed,
         })
     }
@@ -142,7 +162,7 @@ impl Shop {
             let deadline = self.passed_on(&attempt);
             let work = async move {
                 let is_slow = number == REPORTS && shop.is_slow.load(Ordering::Relaxed);
-                shop.queries.run(is_slow, deadline).await
+                shop.queries.run(is_slow, shop.slowdown, deadline).await
             };
             served(span, self.database.clone().serve(deadline, work))
         });

@@ -44,9 +44,9 @@ pub(super) async fn visit(shop: Arc<Shop>, log: Arc<Log>, phases: Phases) {
         tasks.spawn(arrive(shop.clone(), log.clone(), service, phases));
     }
     tasks.spawn(watch(shop.clone(), log, phases));
-    sleep_until(start + Duration::from_secs(phases.slow)).await;
+    sleep_until(start + shop.slowdown.stretch(Duration::from_secs(phases.slow))).await;
     shop.is_slow.store(true, Ordering::Relaxed);
-    sleep_until(start + Duration::from_secs(phases.repaired)).await;
+    sleep_until(start + shop.slowdown.stretch(Duration::from_secs(phases.repaired))).await;
     shop.is_slow.store(false, Ordering::Relaxed);
     while tasks.join_next().await.is_some() {}
 }
@@ -58,13 +58,13 @@ async fn arrive(shop: Arc<Shop>, log: Arc<Log>, service: usize, phases: Phases) 
     let mut at = Duration::ZERO;
     let mean_gap_us = 1_000_000 / SERVICES[service].1;
     while at < Duration::from_secs(phases.end) {
-        sleep_until(start + at).await;
+        sleep_until(start + shop.slowdown.stretch(at)).await;
         let second = at.as_secs();
         log.change(second, |second| second.requests += 1);
         let shop = shop.clone();
         let log = log.clone();
         users.spawn(async move {
-            let deadline = Instant::now() + TIMEOUT;
+            let deadline = Instant::now() + shop.slowdown.stretch(TIMEOUT);
             if timeout_at(deadline, shop.handle(service, deadline)).await == Ok(Outcome::Succeeded) {
                 log.change(second, |second| second.served += 1);
             }
@@ -84,7 +84,7 @@ async fn watch(shop: Arc<Shop>, log: Arc<Log>, phases: Phases) {
     let mut queries = 0;
     let mut wasted = 0;
     for second in 0..phases.end {
-        sleep(Duration::from_secs(1)).await;
+        sleep(shop.slowdown.stretch(Duration::from_secs(1))).await;
         log.change(second, |second| {
             second.queries = newly(&shop.database.received, &mut queries);
             second.wasted = newly(&shop.database.wasted, &mut wasted);

@@ -18,6 +18,10 @@ use tokio::time::timeout;
 const LOADED_TOGETHER: usize = 1_000;
 /// Updates in one batch.
 const BATCH: usize = 32;
+/// A client that is further behind its schedule halves its rate. A failover on an idle machine is shorter.
+const BACKLOG_MAX: Duration = Duration::from_millis(500);
+/// Each quick response multiplies the time between two batches by this, until the client has its full rate again.
+const SPEEDUP: f64 = 0.9;
 /// Pause after a node has not responded.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Pause between two batches of reads.
@@ -162,14 +166,15 @@ pub(super) fn load(game: &Game, number: usize, share: &mut Share) -> Result<(), 
     Ok(())
 }
 
-/// Raises scores at the given rate until the demo ends.
+/// Raises scores until the demo ends: at the given rate, or as fast as the cluster allows.
 ///
 /// # Errors
 /// As [`load`].
 pub(super) fn update(game: &Game, number: usize, share: &mut Share, per_second: f64) -> Result<(), String> {
     let mut rng = Rng::new(!(number as u64));
     let mut line = Line::new(game, false, number)?;
-    let interval = Duration::from_secs_f64(BATCH as f64 / per_second);
+    let wanted = Duration::from_secs_f64(BATCH as f64 / per_second);
+    let mut interval = wanted;
     let mut due = Instant::now() + interval.mul_f64(number as f64 / 16.0 % 1.0);
     while !game.is_over.load(Ordering::Relaxed) {
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
@@ -184,6 +189,14 @@ pub(super) fn update(game: &Game, number: usize, share: &mut Share, per_second: 
         line.exchange(&requests)?;
         game.meter.updated(BATCH, due.elapsed());
         scores.into_iter().for_each(|(player, score)| share.acknowledge(player, score));
+
+        // A backlog would grow for as long as the demo runs, and the latencies would show nothing else.
+        if due.elapsed() > BACKLOG_MAX {
+            interval = (interval * 2).min(BACKLOG_MAX).max(wanted);
+            due = Instant::now();
+        } else if due.elapsed() < interval / 2 {
+            interval = interval.mul_f64(SPEEDUP).max(wanted);
+        }
         due += interval;
     }
     Ok(())

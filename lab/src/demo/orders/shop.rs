@@ -89,20 +89,17 @@ impl Shop {
         }
         let definition = definition([&inventory, &courier, &payment, &orders], redis);
         let client = HttpClient::default();
-        let url = format!("{}/v1/sagas/definitions/order", nodes[0]);
-        match send(&client, "PUT", &url, definition).await.map_err(Failure::new)? {
-            (200, _) => Ok(Shop {
-                client,
-                nodes: nodes.into(),
-                inventory,
-                courier,
-                payment,
-                orders,
-                mailer,
-                _workers: workers,
-            }),
-            (status, body) => Err(Failure::new(format!("the definition was rejected ({status}): {body}"))),
-        }
+        submit(&client, &nodes, 0, "PUT", "definitions/order", &definition).await.map_err(Failure::new)?;
+        Ok(Shop {
+            client,
+            nodes: nodes.into(),
+            inventory,
+            courier,
+            payment,
+            orders,
+            mailer,
+            _workers: workers,
+        })
     }
 
     /// Places an order at one node after another until one accepts it, and approves the payment. Returns how long the
@@ -112,10 +109,12 @@ impl Shop {
         let nodes = self.nodes.clone();
         async move {
             let body = format!(r#"{{"order": "order-{number}", "item": "book", "amount": 30}}"#);
-            let accepted = post(&client, &nodes, number, &format!("order?id=order-{number}"), &body).await?;
+            let accepted =
+                submit(&client, &nodes, number, "POST", &format!("order?id=order-{number}"), &body).await?;
             let refusal =
                 if u64::from(number) % REGRETTED_ONE_IN == 5 { "?refused=changed-mind" } else { "" };
-            post(&client, &nodes, number, &format!("order-{number}/signal/approve{refusal}"), "").await?;
+            submit(&client, &nodes, number, "POST", &format!("order-{number}/signal/approve{refusal}"), "")
+                .await?;
             Ok(accepted)
         }
     }
@@ -262,10 +261,11 @@ fn definition([inventory, courier, payment, orders]: [&Service; 4], redis: Optio
 
 /// Sends a request to one node after another until one accepts it, or says that the order has ended. Returns how long
 /// that took.
-async fn post(
+async fn submit(
     client: &HttpClient,
     nodes: &[String],
     number: u32,
+    method: &str,
     path: &str,
     body: &str,
 ) -> Result<Duration, String> {
@@ -273,7 +273,7 @@ async fn post(
     let mut next = number as usize;
     loop {
         let url = format!("{}/v1/sagas/{path}", nodes[next % nodes.len()]);
-        let why = match send(client, "POST", &url, body.to_owned()).await {
+        let why = match send(client, method, &url, body.to_owned()).await {
             Ok((200 | 202, _)) => return Ok(since.elapsed()),
             Ok((409, body)) if body.contains("the saga has ended") => return Ok(since.elapsed()),
             Ok((status, body)) => format!("HTTP status {status}: {body}"),

@@ -3,6 +3,7 @@
 use super::REGIONS;
 use crate::children::reserve_port;
 use crate::levels::keyspaces::{DECLARATIONS, KEYSPACES};
+use crate::pace::Slowdown;
 use crate::regions::{RegionNetwork, timing};
 use quorate_command::failure::Failure;
 use quorate_driver::{Member, NodeConfig, PeerSecret, Running, node_id, start};
@@ -29,7 +30,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn start(round_trip: Duration) -> Result<Cluster, Failure> {
+    pub(super) async fn start(round_trip: Duration, slowdown: Slowdown) -> Result<Cluster, Failure> {
         let names =
             (1..=NODES_PER_REGION).flat_map(|number| REGIONS.map(|region| format!("{region}{number}")));
         let mut members = Vec::new();
@@ -52,7 +53,7 @@ impl Cluster {
             listen_peer: network.node_address(member),
             peer_secret: Some(secret.clone()),
             declarations: declarations.clone(),
-            timing: timing(round_trip),
+            timing: timing(slowdown.stretch(round_trip)),
             ..NodeConfig::default()
         };
         let started = members
@@ -70,8 +71,9 @@ impl Cluster {
             redis.push(address);
         }
         let cluster = Cluster { network, redis, nodes, served };
-        let led = timeout(LEADER_TIMEOUT, cluster.lead_from_first_region()).await;
-        led.map_err(|_| Failure::new(format!("the cluster was not ready within {LEADER_TIMEOUT:?}")))?;
+        let limit = slowdown.stretch(LEADER_TIMEOUT);
+        let led = timeout(limit, cluster.lead_from_first_region()).await;
+        led.map_err(|_| Failure::new(format!("the cluster was not ready within {limit:?}")))?;
         Ok(cluster)
     }
 

@@ -6,10 +6,10 @@ mod cluster;
 mod screen;
 mod summary;
 
-use super::lateness::Lateness;
 use crate::levels::clients::{self, SharedState};
 use crate::levels::keyspaces::KEYSPACES;
 use crate::levels::{REGIONS, verdict};
+use crate::pace::Slowdown;
 use crate::regions::round_trip;
 use cluster::Cluster;
 use quorate_check::format::write_jsonl;
@@ -97,15 +97,16 @@ impl Args {
                 self.latency.as_millis()
             );
         }
-        let cluster = Cluster::start(self.latency).await?;
-        let lateness = Lateness::start();
+        let slowdown = Slowdown::measure();
+        slowdown.announce("election timeouts");
+
+        let cluster = Cluster::start(self.latency, slowdown).await?;
         let summary = tokio::select! {
             summary = self.play(&cluster) => summary,
             stopped = stop.wait(&[]) => stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
         };
-        let busy = lateness.warning();
         cluster.stop().await;
-        summary?.report(self.json, &self.chart, busy)
+        summary?.report(self.json, &self.chart)
     }
 
     async fn play(&self, cluster: &Cluster) -> Result<Summary, Failure> {

@@ -14,6 +14,8 @@ use std::time::Duration;
 const EXPECTED: [[bool; 2]; KEYSPACES.len()] = [[false, false], [true, false], [true, true], [true, true]];
 /// After the partition begins, requests that were already in flight may still succeed.
 const SETTLING: Duration = Duration::from_secs(1);
+const UNEXPECTED: &str = "The table differs from what the levels allow. Requests can time out if this machine is \
+                          overloaded:\nrun the demo again with a larger --latency or a longer --partition.\n";
 
 pub(super) struct Summary {
     pub(super) requests: Vec<Request>,
@@ -27,16 +29,13 @@ impl Summary {
     ///
     /// # Errors
     /// If a guarantee was violated, or the chart cannot be written.
-    pub(super) fn report(&self, is_json: bool, chart: &Path, busy: Option<String>) -> Result<(), Failure> {
+    pub(super) fn report(&self, is_json: bool, chart: &Path) -> Result<(), Failure> {
         let svg = chart::draw(&self.requests, &self.schedule);
         std::fs::write(chart, svg).map_err(|source| Failure::File { path: chart.to_owned(), source })?;
         if is_json {
-            print_json(&self.json(chart, busy.as_deref()))?;
+            print_json(&self.json(chart))?;
         } else {
-            let lesson = match busy.filter(|_| !self.is_as_expected()) {
-                Some(busy) => format!("{busy}\nSo requests that the levels allow have timed out.\n"),
-                None => self.lesson(),
-            };
+            let lesson = if self.is_as_expected() { self.lesson() } else { UNEXPECTED.to_owned() };
             println!("\n{}\n{}\n{lesson}", self.table(), self.verdict());
             println!("{} shows how stale the reads were.", chart.display());
         }
@@ -135,7 +134,7 @@ impl Summary {
         )
     }
 
-    fn json(&self, chart: &Path, busy: Option<&str>) -> Value {
+    fn json(&self, chart: &Path) -> Value {
         let ms = |time: Option<Duration>| time.map(|time| time.as_secs_f64() * 1e3);
         let keyspaces =
             KEYSPACES.iter().zip(&self.checked).enumerate().map(|(number, (keyspace, checked))| {
@@ -157,7 +156,7 @@ impl Summary {
             "cut_off": REGIONS[self.schedule.region],
             "keyspaces": keyspaces.collect::<Vec<_>>(),
             "chart": chart.display().to_string(),
-            "too_busy": busy,
+            "as_expected": self.is_as_expected(),
         })
     }
 }
