@@ -14,6 +14,7 @@ import { follow, offer } from "./tour.js";
  * @property {number} round_trip_ms
  * @property {Keyspace[]} keyspaces
  * @property {number} recorded
+ * @property {string | null} notice
  * @property {{ state: string, text: string, details: { keyspace: string, text: string }[] } | null} verdict
  */
 
@@ -21,6 +22,7 @@ const PLACES = [[240, 88], [92, 276], [388, 276]];
 const KINDS = { a: "--ok", s: "--info-edge", e: "--refused-edge" };
 /** The number of results in a strip. */
 const PAST = 150;
+const CHECK = "Repair and check";
 
 /** @param {object} action */
 async function act(action) {
@@ -109,10 +111,68 @@ function drawStrips({ nodes, keyspaces }) {
   }));
 }
 
+/**
+ * Explains the present faults, and suggests the next click.
+ * @param {Lab} lab
+ * @returns {{ text: string, label: string, actions: object[] }}
+ */
+function advise({ nodes, links, keyspaces, verdict }) {
+  const cut = links.filter((link) => link.is_cut);
+  const check = { label: CHECK, actions: [{ do: "check" }] };
+  const cutOff = (/** @type {number} */ node) => ({
+    label: `Cut off ${nodes[node].name}`,
+    actions: links.filter((link) => link.between.includes(node) && !link.is_cut).map(({ between }) => ({ do: "link", between, cut: true })),
+  });
+
+  if (verdict?.state === "due") return { ...check, text: "The recording is full, so the clients have stopped. They continue after the check." };
+
+  const down = nodes.filter((node) => node.state !== "running").map((node) => `${node.name} is ${node.state}. `);
+  if (down.length) return { ...check, text: `${down.join("")}Writes to balance, catalog and visits need two nodes that reach each other. cart needs only one.` };
+
+  if (cut.length === 0) {
+    // The loss of a leader would add an election to the picture.
+    const follower = nodes.findIndex((node) => !keyspaces.some(({ name }) => node.leads.includes(name)));
+    return { ...cutOff(Math.max(follower, 0)), text: "All links work. Start with a network partition: cut both links of one node, and watch its rows below." };
+  }
+
+  if (cut.length === 1) {
+    const [one, other] = cut[0].between;
+    const third = nodes.find((_, position) => position !== one && position !== other);
+    const text = `One cut link is not a partition. Within a few seconds, ${nodes[one].name} and ${nodes[other].name} send their messages through ${third?.name}, `
+      + "so every keyspace keeps working. A node is cut off only when it loses both links.";
+    return { ...cutOff(other), text };
+  }
+
+  if (cut.length === links.length) return { ...check, text: "Each node is alone, so there is no majority. Only cart accepts writes." };
+
+  const alone = nodes.find((_, position) => cut.every((link) => link.between.includes(position)));
+  const text = `This is a partition: ${alone?.name} is alone. There, balance refuses requests, catalog and visits serve old data, and cart still accepts writes. `
+    + "The other two nodes are a majority, and continue.";
+  return { ...check, text };
+}
+
+/** @param {Lab} lab */
+function drawAdvice(lab) {
+  const { text, label, actions } = advise(lab);
+  if (find("situation").textContent !== text) find("situation").textContent = text;
+
+  const next = /** @type {HTMLButtonElement} */ (find("next-step"));
+  if (next.textContent !== label) next.textContent = label;
+  next.disabled = lab.verdict?.state === "running";
+  next.onclick = async () => {
+    if (label === CHECK) find("verdict").scrollIntoView({ behavior: "smooth", block: "center" });
+    for (const action of actions) await act(action);
+  };
+
+  find("notice").hidden = !lab.notice;
+  find("notice").textContent = lab.notice;
+}
+
 /** @param {Lab} lab */
 function show(lab) {
   drawNetwork(lab);
   drawStrips(lab);
+  drawAdvice(lab);
   follow(lab);
   const overview = /** @type {HTMLAnchorElement} */ (find("overview-link"));
   overview.href = (lab.nodes.find((node) => node.state === "running") ?? lab.nodes[0]).url;

@@ -470,6 +470,7 @@ async function main(browser) {
     await page.click(`#${links[0]} .hit`);
     await page.waitForSelector(`#${links[0]}${state}`);
   }
+  await shows(page, "situation", "One cut link is not a partition");
   ok(await second.evaluate((link) => link.isConnected), "an update has replaced a link");
   await second.evaluate((link) => link.focus());
   await page.keyboard.press("Enter");
@@ -487,6 +488,14 @@ async function main(browser) {
   const experiment = await page.evaluate(async () => (await fetch("lab/experiment.json")).json());
   const names = experiment.method.map(({ name }) => name.split(" between")[0]);
   deepEqual(names, ["cut the link", "repair the link", "cut the link", "cut the link", "check what the clients saw"]);
+
+  await shows(page, "next-step", "Cut off");
+  await page.click("#next-step");
+  await shows(page, "situation", "This is a partition");
+  await shows(page, "strips", "refuses");
+  await page.click("#heal");
+  await shows(page, "situation", "All links work");
+  console.log("lab: the suggested click shows a partition");
 
   await tour(page);
 
