@@ -18,7 +18,9 @@ pub struct RedisLink {
     stream: Box<dyn Stream>,
     parser: ReplyParser,
     out: Vec<u8>,
-    /// Requests without a response.
+    /// The buffer for reads.
+    chunk: Vec<u8>,
+    /// The number of requests in `out`.
     open: usize,
 }
 
@@ -30,7 +32,13 @@ impl RedisLink {
     pub async fn open(address: &str, tls: Option<&TlsOptions>) -> io::Result<RedisLink> {
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(address, tls)).await;
         let stream = stream.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        Ok(RedisLink { stream, parser: ReplyParser::new(ReplyLimits::default()), out: Vec::new(), open: 0 })
+        Ok(RedisLink {
+            stream,
+            parser: ReplyParser::new(ReplyLimits::default()),
+            out: Vec::new(),
+            chunk: vec![0; READ_LEN_BYTES],
+            open: 0,
+        })
     }
 
     /// Adds a request to the next batch.
@@ -54,22 +62,41 @@ impl RedisLink {
     }
 
     async fn send_and_receive(&mut self) -> io::Result<Vec<Reply>> {
+        let count = self.open;
+        self.flush().await?;
+
+        let mut replies = Vec::with_capacity(count);
+        while replies.len() < count {
+            replies.push(self.receive().await?);
+        }
+        Ok(replies)
+    }
+
+    /// Sends the batch, without a timeout. The caller must [receive](RedisLink::receive) its responses.
+    ///
+    /// # Errors
+    /// As [`RedisLink::exchange`].
+    pub async fn flush(&mut self) -> io::Result<()> {
         self.stream.write_all(&self.out).await?;
-        self.stream.flush().await?;
         self.out.clear();
-        let mut replies = Vec::with_capacity(self.open);
-        let mut chunk = vec![0; READ_LEN_BYTES];
-        while replies.len() < self.open {
-            match self.parser.next_reply().map_err(io::Error::other)? {
-                Some(reply) => replies.push(reply),
-                None => match self.stream.read(&mut chunk).await? {
-                    0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                    len => self.parser.feed(&chunk[..len]),
-                },
+        self.open = 0;
+        self.stream.flush().await
+    }
+
+    /// Waits for the next response or published message, without a timeout.
+    ///
+    /// # Errors
+    /// As [`RedisLink::exchange`].
+    pub async fn receive(&mut self) -> io::Result<Reply> {
+        loop {
+            if let Some(reply) = self.parser.next_reply().map_err(io::Error::other)? {
+                return Ok(reply);
+            }
+            match self.stream.read(&mut self.chunk).await? {
+                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+                len => self.parser.feed(&self.chunk[..len]),
             }
         }
-        self.open = 0;
-        Ok(replies)
     }
 
     /// Sends a single request.

@@ -5,7 +5,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::ffi::OsString;
 
 /// The first help. A summary is shorter than the description of its command, so that it fits in a line.
-const GROUPS: [(&str, &[(&str, &str)]); 5] = [
+const GROUPS: [(&str, &[(&str, &str)]); 4] = [
     (
         "Start",
         &[
@@ -16,13 +16,16 @@ const GROUPS: [(&str, &[(&str, &str)]); 5] = [
         ],
     ),
     (
-        "Data",
+        "Data and services",
         &[
             ("kv", "Read, write and watch keys"),
+            ("redis", "Send any Redis command"),
             ("keyspace", "Manage keyspaces and their consistency levels"),
             ("import", "Move data in from Redis, Valkey or etcd"),
             ("backup", "Back up continuously, and restore any moment"),
             ("snapshot", "Save and restore files in the formats of etcd and Redis"),
+            ("saga", "Run steps over several services: all of them, or none"),
+            ("service", "Run an outbox relay, a consumer, a gateway or two-phase commit"),
         ],
     ),
     (
@@ -34,13 +37,6 @@ const GROUPS: [(&str, &[(&str, &str)]); 5] = [
             ("user", "Manage users and their home keyspaces"),
             ("role", "Manage roles and their permissions"),
             ("audit", "Show who changed what"),
-        ],
-    ),
-    (
-        "Services",
-        &[
-            ("saga", "Run steps over several services: all of them, or none"),
-            ("service", "Run an outbox relay, a consumer, a gateway or two-phase commit"),
         ],
     ),
     (

@@ -27,7 +27,9 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use quorate_admin::{audit, backup, bench, import, init, job, member, role, saga, snapshot, status, user};
+use quorate_admin::{
+    audit, backup, bench, import, init, job, member, redis, role, saga, snapshot, status, user,
+};
 use quorate_command::failure::{EXIT_CODES, Failure};
 use quorate_lab::{demo, up};
 use quorate_serve::{etcd, node, sidecar, variables};
@@ -51,6 +53,7 @@ enum Command {
     Etcd(etcd::Args),
     Status(status::Args),
     Kv(kv::Args),
+    Redis(redis::Args),
     Saga(saga::Args),
     Chaos(chaos::Args),
     Keyspace(keyspace::Args),
@@ -98,7 +101,13 @@ impl Cli {
         {
             arguments.insert(1, "etcd".into());
         }
-        let matches = guidance::add(Cli::command()).try_get_matches_from(&arguments);
+        let program = Cli::command();
+        if arguments.get(1).is_some_and(|name| name == "redis") {
+            let rest = arguments.split_off(2);
+            arguments.extend(redis::flags_first(program.find_subcommand("redis").expect("a command"), rest));
+        }
+
+        let matches = guidance::add(program).try_get_matches_from(&arguments);
         matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|mut error| {
             guidance::suggest(&Cli::command(), arguments.get(1), &mut error);
             // These commands use the exit code 2 for something else.
@@ -130,6 +139,7 @@ impl Cli {
             Command::Serve(args) => args.run(&Cli::command()),
             Command::Etcd(args) => args.run(),
             Command::Kv(args) => args.run(),
+            Command::Redis(args) => args.run(),
             Command::Saga(args) => args.run(),
             Command::Chaos(args) => args.run(),
             Command::Keyspace(args) => args.run(),

@@ -114,7 +114,7 @@ fn only_commands_that_work_in_a_keyspace_take_one() {
     check_commands(
         "keyspace",
         true,
-        "kv *, saga *, service transaction *, service sidecar, import, bench, audit, role grant, role revoke, \
+        "kv *, redis, saga *, service transaction *, service sidecar, import, bench, audit, role grant, role revoke, \
          snapshot save, snapshot restore",
     );
 }

@@ -43,6 +43,7 @@ mod pki;
 mod process;
 mod production;
 mod proxy;
+mod redis_command;
 mod redis_files;
 mod releases;
 mod repair;

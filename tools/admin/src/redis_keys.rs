@@ -1,4 +1,4 @@
-//! Reads Redis data of any type over HTTP, for `quorate kv get`. Several keys are not read at one moment.
+//! Reads and writes Redis data over HTTP, for `quorate kv`. Several keys are not read at one moment.
 
 use crate::api::{Api, ApiRequest};
 use crate::survey::keyspaces;
@@ -37,19 +37,22 @@ pub struct Entry {
 }
 
 impl RedisKeys {
-    /// The keyspace of `connection`, or the only one that its user sees. `None` unless it is known to have Redis data.
-    pub async fn find(connection: &ConnectionArgs, database: Option<u16>) -> Option<RedisKeys> {
-        let mut all = keyspaces(connection).await.ok()?;
+    /// The keyspace of `connection`, or the only one that its user sees. `None` unless it has Redis data.
+    ///
+    /// # Errors
+    /// If no node lists its keyspaces.
+    pub async fn find(
+        connection: &ConnectionArgs,
+        database: Option<u16>,
+    ) -> Result<Option<RedisKeys>, Failure> {
+        let mut all = keyspaces(connection).await?;
         all.retain(|keyspace| connection.keyspace.as_ref().is_none_or(|name| *name == keyspace.name));
-        let [keyspace] = &all[..] else { return None };
+        let [keyspace] = &all[..] else { return Ok(None) };
         let query = database.map(|number| format!("?database={number}")).unwrap_or_default();
         let path = format!("/v1/keyspaces/{}/commands{query}", keyspace.name);
         let timeout = connection.timeout.unwrap_or(TIMEOUT);
-        (keyspace.declaration.data == Data::Redis).then_some(RedisKeys {
-            api: Api::new(connection).ok()?,
-            path,
-            timeout,
-        })
+        let api = Api::new(connection)?;
+        Ok((keyspace.declaration.data == Data::Redis).then_some(RedisKeys { api, path, timeout }))
     }
 
     /// Up to `limit` keys with a prefix, sorted, and whether there are more.
@@ -111,6 +114,30 @@ impl RedisKeys {
         Ok(entries)
     }
 
+    /// Sends one command that changes data, and returns its result.
+    ///
+    /// # Errors
+    /// If the cluster refuses it, or does not respond. Only after [`Failure::OutcomeUnknown`] may it have been applied.
+    pub async fn write(&self, command: &[&[u8]]) -> Result<Value, Failure> {
+        let command: Value = command.iter().copied().map(bytes_json).collect();
+        let body = command.to_string().into();
+        let request = ApiRequest {
+            method: Method::POST,
+            path: &self.path,
+            body,
+            timeout: self.timeout,
+            can_repeat: false,
+        };
+
+        match self.api.call::<Value>(&request).await {
+            Ok(mut outcome) => Ok(outcome["result"].take()),
+            Err(Failure::OutcomeUnknown(_)) => Err(Failure::OutcomeUnknown(
+                "the write may or may not have been applied; read the key before you try again".to_owned(),
+            )),
+            Err(failure) => Err(failure),
+        }
+    }
+
     /// One result for each command.
     async fn send(&self, commands: &[Value]) -> Result<Vec<Value>, Failure> {
         let body = json!(commands).to_string().into();
@@ -126,6 +153,11 @@ impl RedisKeys {
         };
         (0..commands.len()).map(result).collect()
     }
+}
+
+/// A string, or `{"base64": "…"}` if the bytes are not text.
+pub(crate) fn bytes_json(bytes: &[u8]) -> Value {
+    str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Value::from)
 }
 
 fn read_command(Entry { key, kind, .. }: &Entry) -> Value {

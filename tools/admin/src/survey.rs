@@ -254,6 +254,29 @@ pub(crate) async fn redis_addresses(connection: &ConnectionArgs) -> Result<Vec<S
     Ok(addresses)
 }
 
+/// The port for Redis clients of the node at `endpoint`.
+pub(crate) async fn redis_address_of(
+    connection: &ConnectionArgs,
+    endpoint: String,
+) -> Result<String, Failure> {
+    let node = Endpoint::ask(connection, endpoint).await;
+    if let Some(address) = node.redis_address() {
+        return Ok(address.to_owned());
+    }
+
+    let endpoint = node.endpoint;
+    Err(match node.error {
+        Some(error) if is_refused_login(&error) => Failure::new(error),
+        Some(error) => Failure::Unreachable(format!(
+            "{endpoint}: {error}; `quorate up` starts a local cluster, and --to names a Redis port directly"
+        )),
+        None => Failure::Unreachable(format!(
+            "{endpoint} names no Redis port that this machine can reach: use --to, or start the node with \
+             --listen-redis"
+        )),
+    })
+}
+
 /// A page of a node, or the reason why there is none.
 async fn page<T: DeserializeOwned>(
     connection: &ConnectionArgs,

@@ -5,8 +5,10 @@ use std::io::{self, Write};
 
 use quorate_client::{Client, Keys, pb};
 
-use super::KeysArgs;
 use super::json::delete_json;
+use super::{Data, Database, KeysArgs};
+use quorate_admin::redis_keys::RedisKeys;
+use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json, text};
 
@@ -23,14 +25,28 @@ pub(crate) struct Args {
     #[arg(long)]
     prev: bool,
     #[command(flatten)]
+    pub(super) database: Database,
+    #[command(flatten)]
     pub(super) confirmation: Confirmation,
 }
 
 impl Args {
-    pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
+    pub(super) async fn run(
+        self,
+        client: &Client,
+        connection: &ConnectionArgs,
+        json: bool,
+    ) -> Result<(), Failure> {
         let request = self.request()?;
-        confirm_ranges(client, &[&request], self.confirmation).await?;
-        let response = client.delete_with(request).await?;
+        let delete = async {
+            confirm_ranges(client, &[&request], self.confirmation).await?;
+            Ok(client.delete_with(request).await?)
+        };
+        let response = match self.database.try_etcd(connection, delete).await? {
+            Data::Etcd(response) => response,
+            Data::Redis(data) => return self.delete_redis(&data, json).await,
+        };
+
         if json {
             return Ok(print_json(&delete_json(&response))?);
         }
@@ -39,6 +55,21 @@ impl Args {
         for prev in response.prev_kvs {
             writeln!(out, "before: {}\t{}", text(&prev.key), text(&prev.value))?;
         }
+        Ok(())
+    }
+
+    async fn delete_redis(&self, data: &RedisKeys, json: bool) -> Result<(), Failure> {
+        let Some(key) = self.keys.single().filter(|_| !self.prev) else {
+            let advice =
+                "for Redis data, give one key without --prev; `quorate redis` sends any other command";
+            return Err(Failure::Usage(advice.to_owned()));
+        };
+
+        let deleted = data.write(&[b"DEL", key.as_bytes()]).await?;
+        if json {
+            return Ok(print_json(&serde_json::json!({ "deleted": deleted }))?);
+        }
+        println!("{deleted} deleted");
         Ok(())
     }
 

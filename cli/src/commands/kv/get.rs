@@ -10,8 +10,8 @@ use quorate_client::mvccpb::KeyValue;
 use quorate_client::pb::range_request::{SortOrder, SortTarget};
 use quorate_client::{Client, Keys, pb};
 
-use super::KeysArgs;
 use super::json::range_json;
+use super::{Data, Database, KeysArgs, plain};
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_json, text};
 
@@ -56,9 +56,8 @@ pub(crate) struct Args {
     /// Sort in descending order
     #[arg(long)]
     descending: bool,
-    /// The database in a keyspace with Redis data [default: its lowest one]
-    #[arg(long, value_name = "N")]
-    pub(super) select: Option<u16>,
+    #[command(flatten)]
+    pub(super) database: Database,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug)]
@@ -77,17 +76,12 @@ impl Args {
         connection: &ConnectionArgs,
         json: bool,
     ) -> Result<(), Failure> {
-        // The server can be any etcd, so only a refusal is a reason to ask for the kind of data.
-        let response = match client.range(self.request()?).await {
-            Err(refusal @ quorate_client::Error::Refused { .. }) => {
-                let data = RedisKeys::find(connection, self.select).await.ok_or(refusal)?;
-                return self.read_redis(&data, json).await;
-            }
-            response => response?,
+        let read = async { Ok(client.range(self.request()?).await?) };
+        let response = match self.database.try_etcd(connection, read).await? {
+            Data::Etcd(response) => response,
+            Data::Redis(data) => return self.read_redis(&data, json).await,
         };
-        if self.select.is_some() {
-            return Err(Failure::Usage("--select needs a --keyspace with Redis data".to_owned()));
-        }
+
         if json {
             return Ok(print_json(&range_json(&response))?);
         }
@@ -134,7 +128,7 @@ impl Args {
             data.scan(start, limit).await?
         };
         let entries = data.read(&keys, !self.keys_only && !self.count).await?;
-        if entries.is_empty() && self.select.is_none() {
+        if entries.is_empty() && self.database.select.is_none() {
             eprintln!(
                 "quorate: only the lowest database of the keyspace was read; --select reads another one"
             );
@@ -143,8 +137,6 @@ impl Args {
             let kvs = if self.count { &[] } else { &entries[..] };
             return Ok(print_json(&json!({ "count": entries.len(), "more": more, "kvs": kvs }))?);
         }
-        let plain =
-            |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         if self.count {
             println!("{}", entries.len());
         } else if self.keys_only {

@@ -14,15 +14,17 @@ mod watch;
 use clap::Subcommand;
 use quorate_client::Keys;
 
-use quorate_command::connection::{InKeyspace, block_on};
+use quorate_admin::redis_keys::RedisKeys;
+use quorate_command::connection::{ConnectionArgs, InKeyspace, block_on};
 use quorate_command::failure::Failure;
 
-/// Read, write and watch etcd keys, and read Redis data
+/// Read, write and watch etcd keys; read Redis data, and write its strings
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
   quorate kv put greeting hello
   quorate kv get greeting
+  quorate kv put visits 1 --keyspace redis
   quorate kv get cart:17 --keyspace redis
   quorate kv watch --prefix jobs/")]
 pub(crate) struct Args {
@@ -62,9 +64,9 @@ impl Args {
                 config.exactly_once = true;
             })?;
             let outcome = match self.command {
-                Command::Put(args) => args.run(&client, json).await,
+                Command::Put(args) => args.run(&client, &self.connection, json).await,
                 Command::Get(args) => args.run(&client, &self.connection, json).await,
-                Command::Delete(args) => args.run(&client, json).await,
+                Command::Delete(args) => args.run(&client, &self.connection, json).await,
                 Command::Txn(args) => args.run(&client, json).await,
                 Command::Watch(args) => args.run(&client, json).await,
                 Command::Lease(args) => args.run(&client, json).await,
@@ -76,6 +78,49 @@ impl Args {
             outcome
         })
     }
+}
+
+/// The database of a command that also works with Redis data.
+#[derive(clap::Args, Clone, Copy, Debug)]
+struct Database {
+    /// The database in a keyspace with Redis data [default: its lowest one]
+    #[arg(long, value_name = "N")]
+    select: Option<u16>,
+}
+
+/// The kind of data in a keyspace.
+enum Data<Response> {
+    /// The request was executed.
+    Etcd(Response),
+    /// Nothing was done yet.
+    Redis(RedisKeys),
+}
+
+impl Database {
+    /// Executes a request for etcd keys, or finds that the keyspace has Redis data.
+    async fn try_etcd<Response>(
+        self,
+        connection: &ConnectionArgs,
+        request: impl Future<Output = Result<Response, Failure>>,
+    ) -> Result<Data<Response>, Failure> {
+        // The server can be any etcd, so only a refusal or --select is a reason to ask for the kind of data.
+        if self.select.is_some() {
+            let wrong_kind = Failure::Usage("--select needs a --keyspace with Redis data".to_owned());
+            return RedisKeys::find(connection, self.select).await?.map(Data::Redis).ok_or(wrong_kind);
+        }
+
+        match request.await {
+            Err(refusal @ Failure::Client(quorate_client::Error::Refused { .. })) => {
+                RedisKeys::find(connection, None).await.ok().flatten().map(Data::Redis).ok_or(refusal)
+            }
+            response => response.map(Data::Etcd),
+        }
+    }
+}
+
+/// A string without its quotes, or other JSON.
+fn plain(value: &serde_json::Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// The keys that a command works on.

@@ -6,15 +6,21 @@ use bytes::Bytes;
 use quorate_client::{Client, pb};
 
 use super::json::{put_json, revision};
+use super::{Data, Database, plain};
+use quorate_admin::redis_keys::RedisKeys;
 use quorate_command::args::lease_id;
+use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::{print_json, text};
 
 /// Write a key
+///
+/// In a keyspace with Redis data, this is SET: a string replaces any value and its time to live.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
   quorate kv put greeting hello
+  quorate kv put visits 1 --keyspace redis
   quorate kv put config/app < app.toml
   quorate kv put service/a up --lease 12c8a209cc3ae709")]
 pub(crate) struct Args {
@@ -35,10 +41,17 @@ pub(crate) struct Args {
     /// Keep the lease, and change only the value
     #[arg(long)]
     ignore_lease: bool,
+    #[command(flatten)]
+    pub(super) database: Database,
 }
 
 impl Args {
-    pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
+    pub(super) async fn run(
+        self,
+        client: &Client,
+        connection: &ConnectionArgs,
+        json: bool,
+    ) -> Result<(), Failure> {
         let request = match self.request() {
             Some(request) => request,
             None => {
@@ -47,7 +60,13 @@ impl Args {
                 self.with_value(value.into())
             }
         };
-        let response = client.put_with(request).await?;
+
+        let write = async { Ok(client.put_with(request.clone()).await?) };
+        let response = match self.database.try_etcd(connection, write).await? {
+            Data::Etcd(response) => response,
+            Data::Redis(data) => return self.write_redis(&data, &request.value, json).await,
+        };
+
         if json {
             return Ok(print_json(&put_json(&response))?);
         }
@@ -55,6 +74,29 @@ impl Args {
         writeln!(out, "OK, revision {}", revision(response.header.as_ref()))?;
         if let Some(prev) = response.prev_kv {
             writeln!(out, "before: {}", text(&prev.value))?;
+        }
+        Ok(())
+    }
+
+    async fn write_redis(&self, data: &RedisKeys, value: &[u8], json: bool) -> Result<(), Failure> {
+        if self.lease.is_some() || self.ignore_lease || self.ignore_value {
+            let advice = "Redis data has no leases: use `quorate redis set KEY VALUE ex SECONDS`";
+            return Err(Failure::Usage(advice.to_owned()));
+        }
+
+        let mut command: Vec<&[u8]> = vec![b"SET", self.key.as_bytes(), value];
+        if self.prev {
+            command.push(b"GET");
+        }
+        let result = data.write(&command).await?;
+        let prev = Some(result).filter(|result| self.prev && !result.is_null());
+
+        if json {
+            return Ok(print_json(&serde_json::json!({ "key": self.key, "prev_value": prev }))?);
+        }
+        println!("OK");
+        if let Some(prev) = prev {
+            println!("before: {}", plain(&prev));
         }
         Ok(())
     }

@@ -90,7 +90,11 @@ pub(super) fn parse_operation(line: &str) -> Result<Op, String> {
         format!("'{line}': {}", first.strip_prefix("error: ").unwrap_or(first))
     })?;
     match operation {
-        Operation::Get(args) if args.select.is_some() => {
+        Operation::Get(get::Args { database, .. })
+        | Operation::Put(put::Args { database, .. })
+        | Operation::Delete(delete::Args { database, .. })
+            if database.select.is_some() =>
+        {
             Err(format!("'{line}': a transaction has no --select"))
         }
         Operation::Delete(args) if args.confirmation.yes => {

@@ -3,6 +3,7 @@
 use super::feeder::{Plan, declaration_of};
 use super::{failed, now};
 use crate::api::Api;
+use crate::redis::connect::{connect_to, connect_to_any};
 use quorate_backup::{Mirror, ValueFile};
 use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::ConnectionArgs;
@@ -72,36 +73,9 @@ impl RedisPort<'_> {
         }
     }
 
-    async fn connect_to(&self, address: &str) -> Result<RedisLink, Failure> {
-        let unreachable = |error| {
-            Failure::Unreachable(format!(
-                "{address}: {error}; check --to, and that a node serves Redis clients there"
-            ))
-        };
-        let mut link =
-            RedisLink::open(address, self.connection.tls.options().as_ref()).await.map_err(unreachable)?;
-        if let Some(user) = self.connection.user()? {
-            link.put(&[b"AUTH", user.name.as_bytes(), user.password.as_bytes()]);
-        }
-        if let Some(keyspace) = &self.connection.keyspace {
-            link.put(&[b"KEYSPACE", keyspace.as_bytes()]);
-        }
-        link.put(&[b"PING"]);
-        exchange(&mut link).await?;
-        // A node that redirects clients forwards the commands of this one. Others refuse it, which does not matter.
-        link.send_request(&[b"ASKING"]).await.map_err(unreachable)?;
-        Ok(link)
-    }
-
     /// Connects to the first node that responds.
     pub async fn connect(&self) -> Result<RedisLink, Failure> {
-        let (last, others) = self.addresses.split_last().expect("there is a default");
-        for address in others {
-            if let Ok(link) = self.connect_to(address).await {
-                return Ok(link);
-            }
-        }
-        self.connect_to(last).await
+        connect_to_any(&self.addresses, self.connection).await
     }
 
     /// Checks that the databases which get keys have none, unless these may be replaced.
@@ -170,7 +144,7 @@ impl RedisPort<'_> {
         let mut id = None;
         let mut endpoints = Vec::new();
         for address in &self.addresses {
-            let Ok(mut link) = self.connect_to(address).await else { continue };
+            let Ok(mut link) = connect_to(address, self.connection).await else { continue };
             let Ok(info) = link.send_request(&[b"INFO", b"server"]).await else { continue };
             id = id.or(info_field(&info, "quorate_cluster").and_then(|id| id.parse().ok()));
             for url in info_field(&info, "quorate_client_urls").into_iter().flat_map(|urls| urls.split(',')) {
