@@ -92,6 +92,19 @@ fn the_verdict_comes_first_and_counters_on_request() {
 }
 
 #[test]
+fn a_seed_says_what_happened_and_how_to_get_its_timeline() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, text) = code_and_text(&sim(dir.path(), &["--seed", "17"]));
+    for expect in ["becomes the leader", "What was checked:", "are linearizable ("] {
+        assert!(text.contains(expect), "{text}");
+    }
+
+    let advice = text.lines().find_map(|line| line.strip_prefix("The timeline, as a page:")).unwrap();
+    let arguments: Vec<&str> = advice.rsplit_once(" sim ").unwrap().1.split(' ').collect();
+    assert!(sim(dir.path(), &arguments).status.success() && dir.path().join("timeline.html").exists());
+}
+
+#[test]
 fn a_seed_does_the_same_every_time() {
     let dir = tempfile::tempdir().unwrap();
     let [first, second] = [0, 1].map(|_| json(dir.path(), &["--seed", "3"]));

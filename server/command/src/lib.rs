@@ -19,3 +19,11 @@ pub const SLOW_BUILD: Option<&str> = if cfg!(debug_assertions) {
 } else {
     None
 };
+
+/// This program as the user has called it, for commands to paste. After `cargo run`, `quorate` is not in the path.
+#[must_use]
+pub fn program() -> String {
+    std::env::args_os()
+        .next()
+        .map_or_else(|| "quorate".to_owned(), |name| name.to_string_lossy().into_owned())
+}

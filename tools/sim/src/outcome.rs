@@ -1,8 +1,8 @@
 //! The result of a run.
 
+use crate::client::Histories;
 use crate::trace::Trace;
 use crate::violation::Violation;
-use quorate_check::history::History;
 use std::collections::BTreeMap;
 
 pub struct Outcome {
@@ -14,8 +14,8 @@ pub struct Outcome {
     /// How often the run reached each coverage point.
     pub coverage: BTreeMap<&'static str, u64>,
     pub trace: Trace,
-    /// The histories of the clients. Empty if a violation ended the run early.
-    pub histories: Vec<History>,
+    /// The histories of the clients, with their guarantees. Empty if a violation ended the run early.
+    pub histories: Histories,
 }
 
 /// Statistics of a run or a campaign.

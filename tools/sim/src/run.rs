@@ -99,7 +99,7 @@ fn conclude(world: World, violation: Option<Violation>) -> Outcome {
         let broken = |description| Violation { invariant: Invariant::History, description, at: now };
         outcome.violation = judged.violation.map(broken);
         outcome.inconclusive = judged.inconclusive;
-        outcome.histories = histories.into_iter().map(|(_, history)| history).collect();
+        outcome.histories = histories;
     }
     outcome
 }

@@ -5,7 +5,8 @@ use super::failing::{Failing, Origin, write};
 use super::summary::{Work, table};
 use super::{Args, ExitReason};
 use quorate_command::failure::Failure;
-use quorate_command::output::{counted, print_json};
+use quorate_command::output::print_json;
+use quorate_command::program;
 use quorate_sim::trace::Explanation;
 use quorate_sim::{Outcome, Scenario, explain};
 use serde_json::json;
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 /// Runs the scenario and shows what happened. `arguments` run it again.
 pub(super) fn run(args: &Args, scenario: &Scenario, arguments: &str) -> Result<ExitReason, Failure> {
     let started = Instant::now();
-    let outcome = quorate_sim::run(scenario, args.trace || args.html.is_some() || !scenario.liars.is_empty());
+    let outcome = quorate_sim::run(scenario, !args.json || args.html.is_some());
     let took = started.elapsed();
     if args.trace {
         io::stdout().lock().write_all(explain::trace(scenario, outcome.trace.events()).as_bytes())?;
@@ -76,15 +77,11 @@ fn held(
         None => writeln!(out, "passed: all guarantees held")?,
         Some(why) => writeln!(out, "inconclusive: no violation was found, but {why}")?,
     }
-    let note = if scenario.note.is_empty() { String::new() } else { format!(" ({})", scenario.note) };
-    writeln!(
-        out,
-        "{}, {}, {}, {} ms of faults{note}",
-        counted(scenario.nodes as usize, "node", "nodes"),
-        counted(scenario.faults.len(), "fault", "faults"),
-        counted(scenario.operations.len(), "call", "calls"),
-        scenario.faulty_ms
-    )?;
+    if !scenario.note.is_empty() {
+        writeln!(out, "{}", scenario.note)?;
+    }
+    writeln!(out, "\n{}", explain::summary(scenario, outcome))?;
+
     let mut rows = Vec::new();
     if args.stats {
         rows = work.rows();
@@ -97,8 +94,13 @@ fn held(
         writeln!(out, "rare situations that occurred:")?;
         outcome.coverage.iter().try_for_each(|(name, count)| writeln!(out, "  {count:>6} × {name}"))?;
     }
+
     if let Some(path) = &args.html {
         writeln!(out, "report written to {}", path.display())?;
+    } else {
+        let again = command(arguments, scenario).replacen("quorate sim", &format!("{} sim", program()), 1);
+        writeln!(out, "The timeline, as a page:  {again} --html timeline.html")?;
+        writeln!(out, "Every event, as text:     {again} --trace")?;
     }
     Ok(exit_reason)
 }

@@ -10,9 +10,11 @@ mod descriptions;
 mod page;
 mod pick;
 mod protocol;
+mod summary;
 mod text;
 
 pub use descriptions::{describe_fault, describe_fault_in};
 pub use page::{MAX_DRAWN, html};
 pub use protocol::{liars, trace};
+pub use summary::summary;
 pub use text::text;

@@ -74,7 +74,7 @@ pub(super) fn size(scenario: &Scenario) -> String {
     )
 }
 
-fn counted(count: u64, noun: &str) -> String {
+pub(super) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -185,7 +185,7 @@ fn line(out: &mut String, text: &str) {
 }
 
 /// Replaces newlines and other characters that control a terminal, and limits the length.
-fn one_line(text: &str, most: usize) -> String {
+pub(super) fn one_line(text: &str, most: usize) -> String {
     let steers = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     let mut line: String = text.chars().take(most).map(|c| if steers(c) { ' ' } else { c }).collect();
     if text.chars().nth(most).is_some() {
