@@ -431,21 +431,12 @@ impl Args {
         if let Some(endpoint) = endpoints.first() {
             println!("\nSee the cluster in a browser: http://{endpoint}/");
         }
-        println!("\nTry, in another terminal:\n");
-        let flag = match endpoints.first() {
-            Some(&"127.0.0.1:2379") => String::new(),
-            _ => format!("--endpoints {} ", endpoints.join(",")),
-        };
-        println!("  etcdctl {flag}put greeting hello");
-        println!("  etcdctl {flag}get greeting");
-        let redis_port = redis_ports.first().copied().unwrap_or(DEFAULT_REDIS_PORT);
-        let flag = if redis_port == DEFAULT_REDIS_PORT { String::new() } else { format!("-p {redis_port} ") };
-        println!("  redis-cli {flag}incr visits");
-        // With `cargo run`, there is no `quorate` in the path.
-        let program = std::env::args().next().unwrap_or_else(|| "quorate".to_owned());
+        println!("\nTry, in another terminal in this directory:\n");
         let is_found = !self.ephemeral && self.data == Path::new(DATA_DIR);
         let flag = if is_found { String::new() } else { format!(" --endpoints {}", endpoints.join(",")) };
-        println!("  {program} status{flag}");
+        for command in ["kv put greeting hello", "redis incr visits", "status"] {
+            println!("  {} {command}{flag}", quorate_command::program());
+        }
         if let Some(notice) = quorate_command::SLOW_BUILD {
             println!("\n{notice}");
         }

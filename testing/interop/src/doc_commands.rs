@@ -19,7 +19,7 @@ mod document;
 
 use crate::cluster::{self, empty_dir};
 use crate::namespaces::{self, INSIDE};
-use document::{Block, Run, blocks};
+use document::{BUILD_DIR, Block, Run, blocks};
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::fs::symlink;
@@ -103,7 +103,20 @@ fn follow(root: &Path, name: &str, binary: &Path) -> Result<(), String> {
     for used in USED {
         symlink(root.join(used), dir.join(used)).map_err(|source| format!("cannot link {used}: {source}"))?;
     }
-    let mut reader = Reader { root, dir, binary, prelude: String::new(), running: Vec::new() };
+
+    let built = dir.join(BUILD_DIR);
+    let linked = fs::create_dir_all(&built).and_then(|()| symlink(binary, built.join("quorate")));
+    linked.map_err(|source| format!("cannot link the program: {source}"))?;
+
+    // The reader of the README has not changed the path.
+    let mut path = OsString::new();
+    if name != "README.md" {
+        path.push(binary.parent().unwrap_or(Path::new(".")));
+        path.push(":");
+    }
+    path.push(env::var_os("PATH").unwrap_or_default());
+
+    let mut reader = Reader { root, dir, path, prelude: String::new(), running: Vec::new() };
     reader.follow(name)?;
     reader.stop()
 }
@@ -112,7 +125,8 @@ fn follow(root: &Path, name: &str, binary: &Path) -> Result<(), String> {
 struct Reader<'a> {
     root: &'a Path,
     dir: PathBuf,
-    binary: &'a Path,
+    /// The variable `PATH`.
+    path: OsString,
     /// The commands before those of each block.
     prelude: String,
     running: Vec<Running>,
@@ -195,14 +209,11 @@ impl Reader<'_> {
     fn spawn(&self, block: &Block, output: &Path) -> Result<Child, String> {
         let failed = |source| format!("cannot start it: {source}");
         let file = File::create(output).map_err(failed)?;
-        let mut path = self.binary.parent().unwrap_or(Path::new(".")).as_os_str().to_owned();
-        path.push(":");
-        path.push(env::var_os("PATH").unwrap_or_default());
         let script = self.dir.join(format!("block-{}-{}.sh", self.running.len(), block.line));
         fs::write(&script, format!("{}{}", self.prelude, block.commands)).map_err(failed)?;
         let mut command = Command::new("bash");
         command.args(["-euo", "pipefail"]).arg(script).current_dir(&self.dir);
-        command.env("PATH", path).env("ETCDCTL_API", "3").process_group(0);
+        command.env("PATH", &self.path).env("ETCDCTL_API", "3").process_group(0);
         command.stdin(Stdio::null()).stdout(file.try_clone().map_err(failed)?).stderr(file);
         command.spawn().map_err(failed)
     }

@@ -1,5 +1,7 @@
 //! Finds `sh` blocks in Markdown, and the comments that say how to run them.
 
+/// Where the reader of the README has the program.
+pub(super) const BUILD_DIR: &str = "target/debug/";
 const COMMENT: &str = "<!-- sh: ";
 /// Commands that start a server, and what they print when it is ready.
 const READY_WORDS: [(&str, &str); 6] = [
@@ -46,17 +48,24 @@ impl Block {
         self.commands.split(|c: char| c.is_whitespace() || "(|".contains(c)).any(|word| word == tool)
     }
 
+    /// The commands, without the directory of the first program.
+    fn without_directory(&self) -> &str {
+        self.commands.trim_start_matches(BUILD_DIR)
+    }
+
     /// Whether it starts a cluster on the usual ports.
     pub(super) fn starts_cluster(&self) -> bool {
-        self.commands.starts_with("quorate up")
+        self.without_directory().starts_with("quorate up")
     }
 
     /// What the block prints once its server is ready; `None` if it does not start one.
     pub(super) fn ready_word(&self) -> Option<&'static str> {
         // `quorate chaos effects` is no server, although `quorate chaos` is one.
         let is_server = |(command, _): &&(&str, &str)| {
-            let rest =
-                self.commands.strip_prefix(command).map(|rest| rest.lines().next().unwrap_or_default());
+            let rest = self
+                .without_directory()
+                .strip_prefix(command)
+                .map(|rest| rest.lines().next().unwrap_or_default());
             let next = rest.map(|rest| rest.split_whitespace().next().unwrap_or_default());
             next.is_some_and(|word| word.is_empty() || !word.bytes().all(|byte| byte.is_ascii_lowercase()))
         };
