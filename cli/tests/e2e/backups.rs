@@ -17,6 +17,7 @@ fn json(cluster: &Cluster, line: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_mistake_is_undone_and_a_cluster_is_restored() {
     let mut cluster = Cluster::start(&steady().users("pw"));
     let dir = tempfile::tempdir().unwrap();

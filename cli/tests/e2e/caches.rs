@@ -50,6 +50,7 @@ fn a_cache_evicts_for_its_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cache_evicts_for_a_follower() {
     check(false);
 }

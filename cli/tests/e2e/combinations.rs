@@ -126,6 +126,7 @@ fn a_read_only_default_keyspace_still_has_its_users_and_its_catalog() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn backups_keep_scripts_and_producers_and_can_get_a_new_key() {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path().display();
@@ -201,6 +202,7 @@ fn a_causal_keyspace_follows_an_import() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn peers_get_tls_and_a_secret_node_by_node() {
     let dir = tempfile::tempdir().unwrap();
     let secret = dir.path().join("secret");

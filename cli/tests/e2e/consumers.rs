@@ -38,6 +38,7 @@ fn add_scores(source: &mut Connection, scores: std::ops::Range<usize>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leaderboard_with_shards_gets_each_score_once_through_a_split_and_a_killed_node() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(&steady());

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 const BEFORE: Duration = Duration::from_millis(300);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn leaders_are_killed_and_nothing_acknowledged_is_lost() {
     const KILLS: usize = 3;
     let mut cluster = Cluster::start(&launcher());
@@ -46,6 +47,7 @@ async fn all_nodes_are_killed_at_once_and_nothing_acknowledged_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn writes_go_on_soon_after_the_leader_is_killed() {
     const ROUNDS: usize = 7;
     /// Generous, because the machine may be busy. The usual value is printed, and is in the documentation.

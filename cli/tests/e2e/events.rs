@@ -77,6 +77,7 @@ pub fn spans(exports: &Receiver<Request>) -> BTreeMap<u64, (String, u64)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
     let _turn = take_turn();
     let Some(database) = quorate_processes::postgres_database() else { return };

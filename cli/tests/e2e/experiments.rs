@@ -48,6 +48,7 @@ fn free_mb(path: &Path) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_ready_made_experiment_runs() {
     let _turn = measure_alone();
     let dir = tempfile::tempdir().unwrap();

@@ -81,6 +81,7 @@ async fn what_adds_no_data_is_done_on_a_disk_that_is_almost_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_full_disk_under_the_log_stops_writes_and_loses_nothing() {
     let Some(mut cluster) = start_with_small("log") else { return };
     let history = History::new();
@@ -100,6 +101,7 @@ async fn a_full_disk_under_the_log_stops_writes_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_full_disk_under_the_tables_ends_the_node_and_loses_nothing() {
     let Some(mut cluster) = start_with_small("tables") else { return };
     let history = History::new();

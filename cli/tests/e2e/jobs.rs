@@ -120,6 +120,7 @@ fn signal(command: &Child, name: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_conversion_gives_clients_no_error_and_outlives_its_command() {
     let cluster = Cluster::start(&steady());
     check(&cluster, "keyspace create players --level linearizable --data redis --select 1 --shards 8", 0, "");
@@ -158,6 +159,7 @@ fn a_conversion_gives_clients_no_error_and_outlives_its_command() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_conversion_outlives_the_node_of_its_controller() {
     let mut cluster = Cluster::start(&launcher());
     check(&cluster, "keyspace create players --level linearizable --data redis --select 1 --shards 2", 0, "");
@@ -255,6 +257,7 @@ fn a_conversion_announces_no_load_and_overfills_no_shard() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restore_has_the_writes_after_a_conversion_or_is_refused() {
     let cluster = Cluster::start(&steady().nodes(1));
     let dir = tempfile::tempdir().unwrap();

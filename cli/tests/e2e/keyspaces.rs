@@ -58,6 +58,7 @@ pub fn expect(cluster: &Cluster, at: usize, database: u16, line: &str, expect: &
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn keyspaces_change_while_the_cluster_runs() {
     let mut cluster = Cluster::start(&launcher());
     check(

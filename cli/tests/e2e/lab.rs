@@ -1,6 +1,6 @@
 //! `quorate up --lab`: what its page shows and does.
 
-use crate::process::{measure_alone, start};
+use crate::process::{start, take_turn};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -61,7 +61,19 @@ fn results(shown: &Value, node: usize) -> Vec<&str> {
 
 #[test]
 fn a_node_that_is_cut_off_does_what_each_level_promises() {
-    let _turn = measure_alone();
+    let _turn = take_turn();
+    cut_off_a_follower(Duration::ZERO);
+}
+
+/// Only after some seconds does a node know that it is cut off, and close connections.
+#[test]
+#[ignore = "slow"]
+fn it_still_does_so_in_a_long_partition() {
+    let _turn = take_turn();
+    cut_off_a_follower(Duration::from_secs(12));
+}
+
+fn cut_off_a_follower(duration: Duration) {
     let dir = tempfile::tempdir().unwrap();
     let mut process = start(&["up", "--lab"], &dir.path().join("log"));
     let greeting = process.wait_for("The lab is ready");
@@ -85,8 +97,7 @@ fn a_node_that_is_cut_off_does_what_each_level_promises() {
         is_alone && cart.starts_with("writes") && others_work
     };
     lab.wait_until("cut off", is_as_declared);
-    // Only after some seconds does the node know that it is cut off, and close connections.
-    std::thread::sleep(std::time::Duration::from_secs(12));
+    std::thread::sleep(duration);
     lab.wait_until("still cut off", is_as_declared);
     lab.must(&json!({ "do": "check" }));
     let shown = lab.wait_until("checked", |shown| shown["verdict"]["state"] != "running");

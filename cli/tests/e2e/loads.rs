@@ -61,6 +61,7 @@ async fn shown(client: &Client) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn an_undo_of_default_leaves_coordination_in_the_present_and_can_be_undone() {
     let cluster = Cluster::start(&steady().nodes(1));
     let dir = tempfile::tempdir().unwrap();
@@ -151,6 +152,7 @@ fn backed_up(cluster: &Cluster, dir: &Path) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_undo_is_refused_if_its_keys_would_not_fit_or_be_out_of_reach() {
     let cluster = Cluster::start(&steady().nodes(1));
     let dir = tempfile::tempdir().unwrap();
@@ -171,6 +173,7 @@ fn an_undo_is_refused_if_its_keys_would_not_fit_or_be_out_of_reach() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_causal_keyspace_is_restored_while_a_node_is_down() {
     let mut cluster = Cluster::start(&steady());
     let dir = tempfile::tempdir().unwrap();

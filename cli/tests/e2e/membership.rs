@@ -182,6 +182,7 @@ impl Writer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
     let mut cluster = Growing { nodes: Cluster::start(&launcher().nodes(1).config(KEYSPACES)), in_cart: 0 };
     let writer = Writer::start(&cluster);

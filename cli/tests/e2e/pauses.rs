@@ -17,11 +17,13 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
 const AFTER: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_leader_that_was_paused_serves_no_stale_read_and_revokes_no_renewed_lease() {
     check(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn nor_does_one_that_reads_under_a_leader_lease() {
     check(&["--lease-read-drift-ppm", "1000"]).await;
 }

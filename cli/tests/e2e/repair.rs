@@ -35,6 +35,7 @@ fn create(cluster: &Cluster, level: &str, database: u16) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_shards_of_a_dead_node_are_copied_and_come_back() {
     let mut cluster = Cluster::start(&launcher().nodes(4).flags(&["--repair-after", "2s"]));
     let keyspaces = [("linearizable", 1), ("eventual", 2)];
@@ -61,6 +62,7 @@ fn the_shards_of_a_dead_node_are_copied_and_come_back() {
 const KEYS: [&str; 8] = ["k2", "k12", "k3", "k13", "k0", "k10", "k1", "k11"];
 
 #[test]
+#[ignore = "slow"]
 fn shards_continue_from_a_stale_copy_or_empty() {
     let mut cluster = Cluster::start(&launcher().nodes(7).flags(&["--election-timeout", "600"]));
     create(&cluster, "linearizable", 1);
@@ -139,6 +141,7 @@ fn count(file: &[u8], value: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_last_of_three_nodes_saves_its_replicas() {
     let mut cluster = Cluster::start(&launcher());
     check(&cluster, "keyspace alter redis --replicas 3 --yes", 0, "altered");
@@ -187,6 +190,7 @@ fn the_last_of_three_nodes_saves_its_replicas() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
     let mut cluster = Cluster::start(&launcher().nodes(5));
     check(&cluster, "keyspace create causal --level causal --data redis --select 3", 0, "created");

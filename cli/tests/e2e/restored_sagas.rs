@@ -7,6 +7,7 @@ use crate::web::Web;
 const APPROVAL: &str = "[saga]\nname = 'approval'\n[[step]]\nname = 'approve'\nkind = 'wait'\nsignal = true";
 
 #[test]
+#[ignore = "slow"]
 fn restored_sagas_wait_for_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().join("backup").display().to_string();

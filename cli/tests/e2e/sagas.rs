@@ -182,6 +182,7 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();

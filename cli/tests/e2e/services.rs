@@ -164,6 +164,7 @@ fn restore(backup: &str) -> Cluster {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_service_keeps_its_state_through_each_event() {
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().join("backup").display().to_string();

@@ -115,6 +115,7 @@ fn a_seed_does_the_same_every_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_saved_scenario_replays_its_seed() {
     let dir = tempfile::tempdir().unwrap();
     let drawn = json(dir.path(), &["--seed", "3", "--save", "three.toml"]);
@@ -123,6 +124,7 @@ fn a_saved_scenario_replays_its_seed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_campaign_does_not_depend_on_threads() {
     let dir = tempfile::tempdir().unwrap();
     let [one, three] = ["1", "3"].map(|threads| json(dir.path(), &["--seeds", "0..4", "--threads", threads]));

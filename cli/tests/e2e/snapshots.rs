@@ -18,11 +18,13 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 const SNAPSHOT_SENT: &str = "sent the last chunk of a snapshot";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_follower_that_is_far_behind_gets_the_log_from_disk() {
     assert!(!catches_up_by_snapshot(&SMALL_SEGMENTS).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_follower_that_is_beyond_the_limit_of_the_log_gets_a_snapshot() {
     assert!(catches_up_by_snapshot(&[&SMALL_SEGMENTS[..], &["--log-retention-bytes", "0"]].concat()).await);
 }

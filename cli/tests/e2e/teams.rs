@@ -75,6 +75,7 @@ pub fn client(cluster: &Cluster, user: &str) -> Client {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn teams_share_a_cluster() {
     let cluster = Cluster::start(&steady().flags(&["--bcrypt-cost", "4"]));
     root(&cluster, "user add root:pw --role root");

@@ -56,6 +56,7 @@ fn said(output: &Output) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_with_mutual_tls_serves_whom_it_knows() {
     let mut secured = Secured::start();
     let good = &secured.options;

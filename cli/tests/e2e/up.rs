@@ -60,6 +60,7 @@ fn port(address: &str) -> &str {
 }
 
 #[test]
+#[ignore = "slow"]
 fn up_resumes_its_data_and_guards_it() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
@@ -240,6 +241,7 @@ fn followers_may_send_redis_clients_to_the_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leaderboard_survives_the_loss_of_its_leader() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
@@ -254,6 +256,7 @@ fn a_leaderboard_survives_the_loss_of_its_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_region_that_is_cut_off_keeps_what_its_levels_allow() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();

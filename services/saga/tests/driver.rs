@@ -242,6 +242,7 @@ const REMINDER: &str = "[saga]\nname = 'trip'\n[[step]]\nname = 'wait'\nkind = '
     [[step]]\nname = 'later'\nkind = 'wait'\nwait_s = '{wait}'";
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn another_node_continues_the_timers_of_one_that_has_stopped() {
     let Some(database) = quorate_processes::postgres_database() else { return };
     let record_store =

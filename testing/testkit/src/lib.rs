@@ -36,6 +36,11 @@ pub fn seeds(full: u64) -> Range<u64> {
     single_seed().map_or(0..scaled(full), |seed| seed..seed + 1)
 }
 
+/// Evenly spaced items of a complete list of cases, such as all crash points. From a scale of 1, these are all items.
+pub fn sample<T>(all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    all.into_iter().step_by(scale().recip().ceil() as usize)
+}
+
 /// The settings for a property test with [`scaled`] cases.
 #[must_use]
 pub fn cases(full: u64) -> Config {

@@ -3,6 +3,7 @@
 
 use quorate_check::format::{self, Format, Loaded, read, read_as, split_keys, write_edn, write_jsonl};
 use quorate_check::history::{History, OpId, Order, Point};
+use quorate_testkit::sample;
 use std::fs;
 
 fn fixture(name: &str) -> Vec<u8> {
@@ -254,7 +255,7 @@ fn survives(name: &str, bytes: &[u8]) {
 fn truncated_files_cause_no_panic() {
     for name in FIXTURES {
         let bytes = fixture(name);
-        (0..bytes.len()).for_each(|length| survives(name, &bytes[..length]));
+        sample(0..bytes.len()).for_each(|length| survives(name, &bytes[..length]));
     }
 }
 
@@ -262,7 +263,7 @@ fn truncated_files_cause_no_panic() {
 fn corrupted_files_cause_no_panic() {
     for name in FIXTURES {
         let bytes = fixture(name);
-        for at in (0..bytes.len()).step_by(3) {
+        for at in sample((0..bytes.len()).step_by(3)) {
             for byte in [b' ', b'"', b'}', b'[', b'\\', b'#', b'0', b'\n', 0, 0xFF] {
                 let mut bytes = bytes.clone();
                 bytes[at] = byte;

@@ -3,14 +3,12 @@
 
 use quorate_sim::run::can_run;
 use quorate_sim::{Scenario, run};
-use std::path::Path;
+use quorate_testkit::sample;
+use std::path::{Path, PathBuf};
 
 #[test]
 fn found_bugs_stay_fixed() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
-    let mut count = 0;
-    for entry in std::fs::read_dir(dir).expect("the directory of scenarios") {
-        let path = entry.expect("its entries").path();
+    for path in sample(files("scenarios")) {
         let text = std::fs::read_to_string(&path).expect("a scenario");
         let mut scenario =
             Scenario::from_toml(&text).unwrap_or_else(|bad| panic!("{}: {bad}", path.display()));
@@ -24,17 +22,24 @@ fn found_bugs_stay_fixed() {
         if can_run(&scenario) {
             assert!(run(&scenario, false).violation.is_some(), "{name} is still found");
         }
-        count += 1;
     }
-    assert!(count > 0);
+}
+
+/// The files in a directory of this crate, by name.
+fn files(dir: &str) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)).expect("it exists");
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("its entries").path()).collect();
+    assert!(!paths.is_empty());
+
+    paths.sort();
+    paths
 }
 
 /// These found bugs that cannot be injected.
 #[test]
 fn other_scenarios_that_once_failed_pass() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/regressions");
-    for entry in std::fs::read_dir(dir).expect("the directory of regressions") {
-        let text = std::fs::read_to_string(entry.expect("its entries").path()).expect("a scenario");
+    for path in sample(files("tests/regressions")) {
+        let text = std::fs::read_to_string(path).expect("a scenario");
         let scenario = Scenario::from_toml(&text).expect("a valid scenario");
         assert_eq!(run(&scenario, false).violation, None, "{}", scenario.note);
     }

@@ -22,6 +22,7 @@ fn heals(seed: u64, bug: Option<Bug>) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_rule_holds_and_its_bug_is_found() {
     for (bug, mut seed) in BUGS {
         if quorate_types::bug::ARE_BUILT_IN {

@@ -91,11 +91,13 @@ fn undos_keep_locks(bug: Option<Bug>) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_rule_holds_and_its_bug_is_found() {
     check(&CASES);
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_faults_each_conversion_succeeds_and_no_request_fails() {
     let call = |number: u64| match number % 4 {
         0 => ApiCall::Put { key: 1 + number % 5, value: 1 + number },

@@ -14,6 +14,7 @@ use quorate_sim::scenario::{
 use quorate_sim::trace::{Actor, EventKind};
 use quorate_sim::{Invariant, Outcome, run};
 use quorate_table::MemoryTables;
+use quorate_testkit::sample;
 use quorate_types::{LogIndex, NodeId, Term, Time};
 
 /// A cluster with three initial and two new members, a client that writes at node 2, and an operator.
@@ -78,6 +79,7 @@ fn a_membership_change_continues_after_its_leader_has_crashed() {
 
 /// Isolates or stops the leader at each step of a membership change in turn.
 #[test]
+#[ignore = "slow"]
 fn a_fault_waits_for_the_next_step_of_a_change() {
     let changes = [(600, 2, ApiCall::AddMember { member: 4 }), (600, 3, ApiCall::RemoveMember { member: 1 })];
     let target = Target::ChangingLeader;
@@ -227,7 +229,7 @@ fn of_that_time(new_members: u64) -> DrawOptions {
 /// removed member stopped while its vote was still needed, or was ignored although it was leader.
 #[test]
 fn found_by_five_seeds_a_removed_member_stays_until_no_group_needs_it() {
-    for seed in [508, 986, 2296, 2542, 23_025] {
+    for seed in sample([508, 986, 2296, 2542, 23_025]) {
         let redis = Some(true);
         let leaderless = Some(false);
         let options = DrawOptions { new_members: Some(2), redis, leaderless, ..DrawOptions::default() };

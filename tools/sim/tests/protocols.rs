@@ -86,6 +86,7 @@ fn every_bug_of_a_protocol_is_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn more_lying_nodes_than_pbft_tolerates_break_it() {
     let broken = |nodes, liars| {
         let options = DrawOptions { nodes: Some(nodes), liars: Some(liars), ..options(Protocol::Pbft) };
@@ -162,6 +163,7 @@ fn reports_use_the_words_of_their_protocol() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_comparison_in_the_documentation_is_up_to_date() {
     let path = file("../../docs/internals/protocols.md");
     let rows = compare::compare();

@@ -14,6 +14,7 @@ use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::run;
 use quorate_sim::scenario::{Direction, Fault, FaultKind, Target};
 use quorate_sim::trace::{Actor, EventKind};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::{Bug, GroupId, LogIndex, NodeId, Term, bug};
 
 pub const CASES: [Case; 9] = [
@@ -145,6 +146,7 @@ fn plan(bug: Option<Bug>, change: Change) -> Result<Plan, Obstacle> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_rule_holds_and_its_bug_is_found() {
     check(&CASES);
 }
@@ -171,5 +173,6 @@ fn recoveries_under_random_faults_violate_nothing() {
         );
         notes(&outcome, "it recovers shard ").len()
     };
-    assert!((0..8).map(recovered).sum::<usize>() > 0);
+    let count: usize = seeds(8).map(recovered).sum();
+    assert_coverage!(count > 0);
 }

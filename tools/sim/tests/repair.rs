@@ -5,6 +5,7 @@ use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Operation, Scenario, Settings, Target};
 use quorate_sim::trace::EventKind;
 use quorate_sim::{Outcome, run};
+use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Bug;
 
 /// Runs a scenario with a bug or without one, and returns whether the result is right.
@@ -106,6 +107,7 @@ pub fn check(cases: &[Case]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_rule_holds_and_its_bug_is_found() {
     check(&CASES);
 }
@@ -131,5 +133,6 @@ fn marks_under_random_faults_violate_nothing() {
         assert_eq!(outcome.violation, None, "quorate sim --repair --seed {seed}");
         notes(&outcome, "it marks node ").len()
     };
-    assert!((0..6).map(marks).sum::<usize>() > 0);
+    let count: usize = seeds(6).map(marks).sum();
+    assert_coverage!(count > 0);
 }

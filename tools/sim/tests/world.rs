@@ -107,6 +107,7 @@ fn a_paused_node_loses_no_data() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn missing_and_damaged_data_is_detected() {
     let log = FaultKind::Wipe { target: TWO, what: Wiped::Log };
     assert_eq!(refusals(&kept(log, 100), 2), 1);

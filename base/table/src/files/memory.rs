@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn merges_keep_the_rows_and_free_the_space() {
-        (0..100).for_each(simulate);
+        quorate_testkit::seeds(100).for_each(simulate);
     }
 
     #[test]

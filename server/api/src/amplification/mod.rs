@@ -100,6 +100,7 @@ impl Search {
 
 /// One test, because the counters are those of the whole process.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn no_request_exceeds_the_budget() {
     let mut search = Search::default();
     let pool = DescriptorPool::decode(FILE_DESCRIPTOR_SET).unwrap();

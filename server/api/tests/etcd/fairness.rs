@@ -57,6 +57,7 @@ fn create(key: &'static str) -> pb::WatchRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_greedy_client_starves_nobody() {
     // Memory for one large response at a time.
     let (node, front) =

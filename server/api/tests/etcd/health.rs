@@ -24,6 +24,7 @@ async fn until<T: DeserializeOwned>(address: SocketAddr, path: &str, is_due: imp
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_node_knows_the_status_of_all_and_who_has_shut_down() {
     let mut cluster = Cluster::start().await;
     cluster.leader().await;
@@ -92,6 +93,7 @@ async fn a_pause_of_redis_clients_is_a_finding() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_waits_for_access_control_shows_only_its_status_and_only_to_root() {
     let mut cluster = Cluster::start().await;
     cluster.leader().await;

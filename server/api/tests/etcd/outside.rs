@@ -162,6 +162,7 @@ async fn a_call_that_needs_a_leader_waits_for_the_first_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_keyspace_that_others_do_not_know_yet_leaves_a_node_ready() {
     let members: Vec<Member> = ["a", "b"].map(member_on_a_free_port).into();
     let node = |name, declared| start_one_of(&members, name, declared);

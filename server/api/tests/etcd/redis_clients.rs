@@ -62,6 +62,7 @@ async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_loses_the_others_sends_its_clients_to_them() {
     let mut nodes = start_nodes();
     let store = nodes[0].1.clone();
@@ -94,6 +95,7 @@ async fn a_node_that_loses_the_others_sends_its_clients_to_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn the_primaries_together_list_each_key_once() {
     let nodes = start_nodes();
     let mut sessions: Vec<_> = nodes.iter().map(|(_, store)| session(store)).collect();

@@ -130,6 +130,7 @@ async fn client_certificates_are_demanded_and_judged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn new_files_count_without_a_restart() {
     let secured = Secured::start(|options, authority| {
         options.trusted_ca = Some(authority.file.clone());

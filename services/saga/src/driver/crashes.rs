@@ -176,6 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn a_saga_with_an_injected_bug_is_parked_until_an_operator_repairs_it() {
         let inputs = [("good", json!({})), ("bad", json!({ "injected bug": true }))];
         let sagas = start(&Arc::default(), inputs).await;

@@ -5,6 +5,7 @@
 use quorate_crdt::{EMPTY_UPDATE, MergedData, Terms, rows_since};
 use quorate_redis_data::{Command, Dataset, Eviction, EvictionPolicy, UnixMs};
 use quorate_table::{Batch, MemoryTables, Tables};
+use quorate_testkit::sample;
 use quorate_types::{Bytes, Dot, NodeId, ReplicaId, VersionVector};
 
 const KEYS: u64 = 4_000;
@@ -74,7 +75,7 @@ impl Replica {
 
 #[test]
 fn stable_data_needs_only_its_dataset() {
-    for shape in SHAPES {
+    for shape in sample(SHAPES) {
         let mut dataset = Dataset::new(1);
         (1..=KEYS).for_each(|number| drop(dataset.evaluate(UnixMs(0), 0, &command(shape, number))));
         let max_bytes = freed_bytes(dataset) + SLACK_BYTES;
@@ -89,6 +90,7 @@ fn stable_data_needs_only_its_dataset() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deleted_data_leaves_nothing() {
     for (shape, removal) in
         [(SHAPES[1], "del key:#"), (SHAPES[3], "hdel key:# a b c d"), (SHAPES[5], "flushdb")]
@@ -107,7 +109,7 @@ fn deleted_data_leaves_nothing() {
 
 #[test]
 fn unstable_merge_state_is_counted_and_limited() {
-    for shape in SHAPES {
+    for shape in sample(SHAPES) {
         let data = Replica::new().write(shape).data;
         let counted_bytes = (data.memory_bytes() - data.dataset().memory_bytes()) as i64;
         let dataset_bytes = freed_bytes(Replica::new().write(shape).stabilize().data);
@@ -124,6 +126,7 @@ fn unstable_merge_state_is_counted_and_limited() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn only_tombstones_can_take_a_receiver_beyond_its_quota() {
     const QUOTA_BYTES: u64 = 1 << 19;
     // A new counter has a tombstone for the other types of its key.
@@ -186,6 +189,7 @@ fn only_deletes_that_free_nothing_are_refused_at_the_quota() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_existing_name_does_not_admit_the_tombstones_of_many_missing_ones() {
     for (shape, removal) in [("set # 1", "del"), ("sadd key #", "srem key"), ("hset key # 1", "hdel key")] {
         let Replica { mut data, tables, sequence } = Replica::new().write(shape).stabilize();

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_redis_data::{Command, Dataset, Effect, Outcome, UnixMs};
 use quorate_resp::Reply;
 use quorate_table::{Batch, MemoryTables, Tables};
+use quorate_testkit::seeds;
 use quorate_types::Rng;
 use std::collections::BTreeMap;
 
@@ -69,7 +70,8 @@ fn draw(rng: &mut Rng, now_ms: i64, names: u64, model: &mut Model) -> String {
 
 #[test]
 fn a_hash_is_a_map_with_times() {
-    for (seed, names) in (0..12).zip([1, 3, 20, 100].into_iter().cycle()) {
+    for seed in seeds(12) {
+        let names = [1, 3, 20, 100][seed as usize % 4];
         let mut leader = Dataset::new(1);
         let mut follower = Dataset::new(1);
         let mut tables = MemoryTables::new();

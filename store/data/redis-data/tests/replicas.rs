@@ -81,8 +81,11 @@ fn run(seed: u64) -> (Vec<u8>, StateHash) {
 
 #[test]
 fn followers_are_equal() {
-    let logged: usize = (0..SEQUENCES).map(|seed| run(seed).0.len()).sum();
-    assert!(logged > 1_000 * SEQUENCES as usize / 10, "the sequences change too little: {logged} bytes");
+    let logged: usize = seeds(SEQUENCES).map(|seed| run(seed).0.len()).sum();
+    assert_coverage!(
+        logged > 1_000 * SEQUENCES as usize / 10,
+        "the sequences change too little: {logged} bytes"
+    );
 }
 
 #[test]

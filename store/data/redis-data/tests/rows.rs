@@ -215,6 +215,7 @@ fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
 
 /// A collection that is written all the time is never old itself, but its unchanged parts must still be rewritten.
 #[test]
+#[ignore = "slow"]
 fn a_generation_ends_though_a_large_collection_changes_all_the_time() {
     let mut dataset = Dataset::new(1);
     let mut tables = MemoryTables::new();

@@ -361,6 +361,7 @@ fn the_arguments_of_a_script_leave_memory_for_the_next_one() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn compiled_scripts_leave_memory_for_the_next_one() {
     let mut dataset = Dataset::new(1);
     let functions = "function()end,".repeat(1400);

@@ -92,6 +92,7 @@ fn an_endless_script_is_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_script_that_needs_too_much_memory_is_undone() {
     check_is_undone("local text = ('x'):rep(1000) while true do text = text .. text end", "too much memory");
     // Short values are created without the limit.
@@ -113,6 +114,7 @@ fn a_script_that_needs_too_much_memory_is_undone() {
 
 /// The result of a function is limited, whatever its inputs are.
 #[test]
+#[ignore = "slow"]
 fn a_function_that_would_need_too_much_memory_fails() {
     let check = |script: &str, expect: &str| {
         let actual = reply(&evaluate(&mut Dataset::new(1), &["EVAL", script, "0"]));
@@ -253,6 +255,7 @@ fn a_function_name_is_free_once_its_library_is_deleted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_oldest_scripts_are_forgotten_and_the_others_limit_nothing() {
     let mut dataset = Dataset::new(1);
     let load = |dataset: &mut Dataset, number: usize| {

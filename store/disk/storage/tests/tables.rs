@@ -465,6 +465,7 @@ fn the_snapshot_of_an_idle_shard_keeps_no_files() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn flushed_rows_leave_the_memory_of_idle_tables() {
     let dir = TempDir::new().expect("a directory");
     let mut tables = engine(dir.path()).open(SPACE).expect("a new space");

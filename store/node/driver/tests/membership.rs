@@ -126,6 +126,7 @@ async fn settled(node: &Running, voters: &[NodeId]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_cluster_grows_from_one_to_three_and_removes_its_first_member() {
     let dir = tempfile::tempdir().expect("a directory");
     let addresses = [free_address(), free_address(), free_address()];

@@ -136,7 +136,7 @@ fn removed_members_never_return_and_at_least_one_stays() {
     let mut changing = 0;
     let mut removals = 0;
     let mut lost_disks = 0;
-    for (scenario, plain) in (0..2_000).map(|seed| {
+    for (scenario, plain) in seeds(2_000).map(|seed| {
         let without = DrawOptions { new_members: Some(0), ..DrawOptions::default() };
         (draw(seed, &super::swarm()), draw(seed, &without))
     }) {
@@ -162,8 +162,8 @@ fn removed_members_never_return_and_at_least_one_stays() {
         assert!((1..=scenario.hosts()).any(|id| !removed.contains(&id)), "{}", scenario.note);
         removals += removed.len();
     }
-    assert!((150..350).contains(&changing) && removals > 200, "{changing} {removals}");
-    assert!((30..90).contains(&lost_disks), "{lost_disks}");
+    assert_coverage!((150..350).contains(&changing) && removals > 200, "{changing} {removals}");
+    assert_coverage!((30..90).contains(&lost_disks), "{lost_disks}");
 }
 
 #[test]

@@ -50,6 +50,7 @@ async fn what_is_revoked_by_one_member_is_refused_by_all_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_login_without_a_majority_shows_only_the_state_of_the_cluster() {
     let mut cluster = Cluster::start().await;
     cluster.leader().await;

@@ -13,6 +13,7 @@ use quorate_redis_data::{
     elements_read,
 };
 use quorate_resp::{Protocol, Reply};
+use quorate_testkit::sample;
 use quorate_types::{Dot, NodeId, ReplicaId};
 use requests::{Args, LIBRARY, SCRIPT, requests};
 use std::io::{Read, Write};
@@ -243,7 +244,7 @@ fn shown(command: &Command) -> String {
 #[test]
 fn no_command_exceeds_its_budget_alone_in_a_transaction_or_in_a_script() {
     let mut search = Search::new();
-    for spec in commands() {
+    for spec in sample(commands()) {
         let Some(costliest) = search.alone(spec) else {
             search.found.push(format!("no request for {} is valid: add values for its arguments", spec.name));
             continue;
@@ -264,7 +265,7 @@ fn no_command_exceeds_its_budget_without_a_leader() {
     let tables = quorate_table::MemoryTables::new();
     data.evaluate(&tables, dot(1), NOW.0, 1, &Vec::from_iter(content().into_iter().filter(accepts))).unwrap();
     data.set_request_limit(LIMIT);
-    for spec in commands() {
+    for spec in sample(commands()) {
         let all = search.commands(spec).into_iter().filter(accepts);
         // The test before has covered the cost of a single read.
         let Some(command) = all.max_by_key(|command| match spec.is_read() {

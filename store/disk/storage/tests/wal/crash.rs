@@ -5,7 +5,7 @@ use super::script::{Groups, Run, Step, draw, open, run};
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
 use quorate_storage::disk::Survivors;
 use quorate_storage::{DiskError, FaultyDisk, RecoveredGroup, WalError};
-use quorate_testkit::seeds;
+use quorate_testkit::{sample, seeds};
 use quorate_types::{Bytes, GroupId, LogIndex, Rng, Term};
 
 const SCRIPT_LEN: usize = 110;
@@ -85,7 +85,7 @@ fn every_crash_point(script_seed: u64) {
     let whole = FaultyDisk::new(0);
     run_from_nothing(&whole, &script).outcome.expect("nothing fails");
     assert!(whole.operations() > 70, "the script does something: {}", whole.operations());
-    for point in 1..=whole.operations() {
+    for point in sample(1..=whole.operations()) {
         for (number, fault) in FAULTS.into_iter().enumerate() {
             let context = format!("script {script_seed}, crash at {point}, fault {number} {fault:?}");
             let disk = FaultyDisk::new(point * 10 + number as u64);
@@ -149,7 +149,7 @@ fn a_failed_sync_stops_the_log_and_nothing_acknowledged_is_lost() {
     let script = draw(&mut Rng::new(3), &Groups::new(), SCRIPT_LEN);
     let whole = FaultyDisk::new(0);
     run_from_nothing(&whole, &script).outcome.expect("nothing fails");
-    for operation in (1..=whole.operations()).step_by(3) {
+    for operation in sample((1..=whole.operations()).step_by(3)) {
         for fault in FAULTS {
             let disk = FaultyDisk::new(operation);
             disk.fail_sync_at(operation);

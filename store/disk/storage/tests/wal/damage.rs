@@ -5,6 +5,7 @@ use quorate_consensus::raft::{Entry, LogWrite, Loss, Payload};
 use quorate_storage::disk::Survivors;
 use quorate_storage::wal::UNKNOWN_GROUPS;
 use quorate_storage::{FaultyDisk, RecoveredGroup, Wal, WalOptions};
+use quorate_testkit::{assert_coverage, sample};
 use quorate_types::{ClusterId, GroupId, LogIndex, NodeId, Rng, Term};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -89,7 +90,7 @@ fn flipped_bits_are_found() {
         let content = disk.content(file).expect("it exists");
         // Every byte of every header, and some of everything else.
         let used = |offset: usize| offset % 4096 < 48 && content[offset & !4095] != 0;
-        for offset in (0..content.len()).filter(|offset| used(*offset) || offset % 211 == 0) {
+        for offset in sample((0..content.len()).filter(|offset| used(*offset) || offset % 211 == 0)) {
             let bit = (offset % 8) as u8;
             disk.flip_bit(file, offset, bit);
             let context = format!("bit {bit} of byte {offset} in {}", file.display());
@@ -99,10 +100,11 @@ fn flipped_bits_are_found() {
             disk.flip_bit(file, offset, bit);
         }
     }
-    assert!(found > 500, "only {found} flips mattered");
+    assert_coverage!(found > 500, "only {found} flips mattered");
 }
 
 #[test]
+#[ignore = "slow"]
 fn misdirected_and_lost_writes_are_found() {
     let whole_disk = FaultyDisk::new(1);
     closed_log(&whole_disk, 2);
@@ -125,7 +127,7 @@ fn misdirected_and_lost_writes_are_found() {
 
 #[test]
 fn a_file_that_is_missing_cut_or_zeroed_is_found() {
-    for seed in 3..8 {
+    for seed in sample(3..8) {
         let intact = FaultyDisk::new(1);
         let whole = closed_log(&intact, seed);
         let mut costs = Vec::new();

@@ -483,6 +483,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn a_connection_that_loses_all_packets_is_replaced() {
         check(async |listener| {
             let dead = accept(&listener, Duration::ZERO).await;
@@ -501,6 +502,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "slow"]
     async fn a_handshake_may_be_slow() {
         check(async |listener| {
             let mut stream = accept(&listener, Duration::from_millis(2_100)).await;

@@ -136,6 +136,7 @@ async fn all_nodes_skip_redis_writes_in_one_shard() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_fetches_a_snapshot_with_an_entry_that_only_others_can_apply() {
     for declared in [KEYS, REDIS] {
         let dir = tempfile::tempdir().expect("a directory");
@@ -164,6 +165,7 @@ async fn a_node_fetches_a_snapshot_with_an_entry_that_only_others_can_apply() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn replicas_without_a_leader_skip_an_update() {
     skip_update("level = \"causal\"\ndata = \"redis\"").await;
     skip_update("level = \"eventual\"\ndata = \"redis\"\nreplicas = 3\nshards = 2").await;

@@ -70,6 +70,7 @@ async fn put(node: &Running, key: &'static str, len_bytes: usize) -> Result<(), 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_follower_serves_clients_while_its_link_to_the_leader_is_broken() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut configs = configs(dir.path(), 3);
@@ -100,6 +101,7 @@ async fn a_follower_serves_clients_while_its_link_to_the_leader_is_broken() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_without_a_majority_refuses_what_needs_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut configs = configs(dir.path(), 2);

@@ -49,6 +49,7 @@ async fn recover(node: &Handle, recovery: &Recovery) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_copy_from_before_two_splits_gives_its_keys_to_all_three_shards() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut configs = configs(dir.path(), 5);

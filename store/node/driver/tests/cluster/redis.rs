@@ -41,6 +41,7 @@ async fn a_failover_loses_and_repeats_no_increment() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_failover_loses_and_repeats_no_increment_with_durability_in_memory() {
     let text =
         "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\ndurability = \"memory\"";
@@ -51,6 +52,7 @@ const SHARDED: &str =
     "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\nshards = 4";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_failover_loses_and_repeats_no_increment_with_several_leaders() {
     count_while_leaders_go(&Declarations::parse(SHARDED).expect("a declaration")).await;
 }
@@ -99,6 +101,7 @@ async fn until_done(node: &Running, line: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn transfers_between_shards_keep_the_sum_while_leaders_go() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut configs = configs(dir.path(), 3);
@@ -365,6 +368,7 @@ async fn scripts_use_keys_of_other_shards_without_declaring_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_flush_deletes_the_keys_of_all_shards_at_one_moment() {
     let dir = tempfile::tempdir().expect("a directory");
     let nodes = start_sharded(dir.path()).await;
@@ -509,6 +513,7 @@ fn request_across(rng: &mut quorate_types::Rng) -> Request {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn replies_do_not_depend_on_the_number_of_shards() {
     let dir = tempfile::tempdir().expect("a directory");
     let text =

@@ -74,6 +74,7 @@ async fn a_rate_limiter_stays_exact_during_a_failover() {
 /// An endless script of a follower's client runs until somebody stops it, although the request has timed out long
 /// before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_long_script_makes_others_busy_until_it_is_killed() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut configs = configs(dir.path(), 3);

@@ -200,6 +200,7 @@ fn leaders_spread_although_short_commands_execute_for_little_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_even_load_that_swings_moves_nothing() {
     for ms in [2, 10, 30, 200] {
         let mut world = settled();

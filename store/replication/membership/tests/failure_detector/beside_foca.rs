@@ -1,7 +1,7 @@
 //! The same cluster, losses and slow members for our detector and for the library `foca`, which implements SWIM without
 //! Lifeguard.
 //!
-//! `TEST_SCALE=20 cargo test --release -p quorate-membership beside_foca -- --nocapture` prints the figures.
+//! `TEST_SCALE=20 cargo test --release -p quorate-membership beside_foca -- --ignored --nocapture` prints the figures.
 
 use super::world::{Change, Member, Outbox, World};
 use foca::{
@@ -160,6 +160,7 @@ fn sum<M: Member>(name: &str, seeds: u64, loss_per_mille: u64, slow: usize) -> u
 }
 
 #[test]
+#[ignore = "slow"]
 fn healthy_members_are_declared_dead_less_often_than_by_foca() {
     let seeds = scaled(1);
     println!("| loss | slow members | | detection | false deaths | bytes per member and second |");

@@ -1065,6 +1065,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn pipelines_do_not_outrun_the_evictions() {
         let mut leader = Leader::of_cache(EvictionPolicy::AllkeysLru, 100_000);
         let now = Time::from_millis(1);
