@@ -96,6 +96,12 @@ fn classify(error: &legacy::Error) -> HttpError {
 
 /// The error with its causes.
 pub(crate) fn describe(error: &dyn Error) -> String {
-    let causes = std::iter::successors(Some(error), |error| (*error).source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |error| (*error).source()) {
+        // Some errors already include their cause.
+        if !text.ends_with(&cause.to_string()) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }

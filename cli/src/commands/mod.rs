@@ -104,7 +104,10 @@ impl Cli {
         let program = Cli::command();
         if arguments.get(1).is_some_and(|name| name == "redis") {
             let rest = arguments.split_off(2);
-            arguments.extend(redis::flags_first(program.find_subcommand("redis").expect("a command"), rest));
+            match redis::flags_first(program.find_subcommand("redis").expect("a command"), rest) {
+                Ok(sorted) => arguments.extend(sorted),
+                Err(advice) => clap::Error::raw(clap::error::ErrorKind::UnknownArgument, advice).exit(),
+            }
         }
 
         let matches = guidance::add(program).try_get_matches_from(&arguments);

@@ -37,13 +37,22 @@ fn both_commands_use_the_same_data_with_tls_and_a_login() {
 #[test]
 fn scripts_get_exact_bytes_and_exit_codes() {
     let mut cluster = Cluster::start(&launcher().nodes(1));
+    assert_eq!(piped(&cluster, "kv put bytes --keyspace redis", &vec![0; 400_000]).0, 0);
     assert_eq!(piped(&cluster, "kv put bytes --keyspace redis", b"\xff\0").0, 0);
     assert_eq!(piped(&cluster, "redis get bytes", b""), (0, b"\xff\0\n".into()));
     assert_eq!(piped(&cluster, "redis", b"multi\nincr 'a b'\n\nexec\n"), (0, b"OK\nQUEUED\n1\n".into()));
 
-    // None of these may change anything.
+    // None of these may add or delete a key.
     assert_eq!(piped(&cluster, "redis", b"select none\nflushdb\n").0, 1);
-    assert_eq!(piped(&cluster, "redis del bytes --misspelled", b"").0, 2);
+    assert_eq!(piped(&cluster, "redis", b"multi\nflushdb\n").0, 1);
+    assert_eq!(piped(&cluster, "redis", b"multi\nincr bytes\nexec\nflushdb\n").0, 1);
+    assert_eq!(piped(&cluster, "redis", b"watch bytes\nset bytes x\nmulti\nget x\nexec\nflushdb\n").0, 1);
+    assert_eq!(piped(&cluster, "redis", b"unsubscribe a b\nflushdb\n").0, 2);
+    for line in
+        ["redis del bytes --misspelled", "redis del bytes -n 3", "redis -h host flushdb", "redis select 3"]
+    {
+        assert_eq!(piped(&cluster, line, b"").0, 2, "{line}");
+    }
     assert_eq!(piped(&cluster, "kv put new 1 --keyspace redis --lease a", b"").0, 2);
     assert_eq!(piped(&cluster, "kv put new 1 --select 1", b"").0, 2);
     assert_eq!(piped(&cluster, "kv get new", b"").0, 5);

@@ -112,6 +112,12 @@ impl ConnectionArgs {
         vec![usual.to_owned()]
     }
 
+    /// Whether an endpoint asks for TLS by its scheme.
+    #[must_use]
+    pub fn is_https(&self) -> bool {
+        self.endpoints.iter().any(|endpoint| endpoint.starts_with("https://"))
+    }
+
     /// A client for all endpoints. It connects with its first request.
     pub fn client(&self) -> Result<Client, Failure> {
         self.connect_with(&self.endpoints(), |_| {})

@@ -64,7 +64,7 @@ impl fmt::Display for CommandFailure {
                 "CLUSTERDOWN this node reaches fewer nodes than the keyspace declares, or the client demands, so nothing was done: try again, or use another node"
             }
             CommandFailure::Failed(RequestFailure::NoKeyspace) => {
-                "ERR no keyspace has this database or this name, so nothing was done: `quorate keyspace list` shows the keyspaces, also deleted ones"
+                "ERR no Redis keyspace has this database or this name, so nothing was done: `quorate keyspace list` shows the keyspaces, also deleted ones"
             }
             CommandFailure::Failed(RequestFailure::ReadOnly) => "READONLY the keyspace is read-only, so nothing was done",
             CommandFailure::Failed(RequestFailure::Fenced) => {

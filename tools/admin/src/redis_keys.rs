@@ -119,7 +119,8 @@ impl RedisKeys {
     /// # Errors
     /// If the cluster refuses it, or does not respond. Only after [`Failure::OutcomeUnknown`] may it have been applied.
     pub async fn write(&self, command: &[&[u8]]) -> Result<Value, Failure> {
-        let command: Value = command.iter().copied().map(bytes_json).collect();
+        // As text, a control character would take six bytes of the limited body.
+        let command: Value = command.iter().map(|word| json!({ "base64": STANDARD.encode(word) })).collect();
         let body = command.to_string().into();
         let request = ApiRequest {
             method: Method::POST,
@@ -153,11 +154,6 @@ impl RedisKeys {
         };
         (0..commands.len()).map(result).collect()
     }
-}
-
-/// A string, or `{"base64": "…"}` if the bytes are not text.
-pub(crate) fn bytes_json(bytes: &[u8]) -> Value {
-    str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Value::from)
 }
 
 fn read_command(Entry { key, kind, .. }: &Entry) -> Value {

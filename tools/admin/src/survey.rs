@@ -267,9 +267,9 @@ pub(crate) async fn redis_address_of(
     let endpoint = node.endpoint;
     Err(match node.error {
         Some(error) if is_refused_login(&error) => Failure::new(error),
-        Some(error) => Failure::Unreachable(format!(
-            "{endpoint}: {error}; `quorate up` starts a local cluster, and --to names a Redis port directly"
-        )),
+        Some(error) => {
+            Failure::Unreachable(format!("{endpoint}: {error}; `quorate status` checks the connection"))
+        }
         None => Failure::Unreachable(format!(
             "{endpoint} names no Redis port that this machine can reach: use --to, or start the node with \
              --listen-redis"

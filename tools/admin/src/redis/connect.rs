@@ -50,10 +50,13 @@ async fn first_link(
 pub(crate) async fn connect_to(address: &str, connection: &ConnectionArgs) -> Result<RedisLink, Failure> {
     let unreachable = |error: io::Error| {
         Failure::Unreachable(format!(
-            "{address}: {error}; check --to, and that a node serves Redis clients there. TLS needs --cacert"
+            "cannot use {address} ({error}): --to needs the HOST:PORT of a Redis port, and TLS needs --cacert"
         ))
     };
-    let mut link = RedisLink::open(address, connection.tls.options().as_ref()).await.map_err(unreachable)?;
+
+    // The ports of a node share their TLS settings, and the password must not travel unencrypted.
+    let tls = connection.tls.options().or_else(|| connection.is_https().then(Default::default));
+    let mut link = RedisLink::open(address, tls.as_ref()).await.map_err(unreachable)?;
 
     if let Some(user) = connection.user()? {
         link.put(&[b"AUTH", user.name.as_bytes(), user.password.as_bytes()]);

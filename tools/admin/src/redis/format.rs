@@ -1,6 +1,7 @@
 //! Replies as text for people, as plain lines for scripts, and as JSON.
 
-use crate::redis_keys::bytes_json;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use quorate_resp::{Reply, double_text};
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -40,7 +41,7 @@ fn shape(reply: &Reply) -> Shape<'_> {
         Reply::Null | Reply::NullArray => Shape::Nil,
         Reply::Integer(number) => Shape::Integer(*number),
         Reply::Bool(flag) => Shape::Integer((*flag).into()),
-        Reply::Double(number) => Shape::Text(double_text(*number).to_string()),
+        Reply::Double(number) => Shape::Text(double_text(*number)),
         Reply::Status(text) | Reply::BigNumber(text) => {
             Shape::Text(String::from_utf8_lossy(text).into_owned())
         }
@@ -111,7 +112,9 @@ fn to_json(reply: &Reply) -> Value {
         Shape::Integer(number) => number.into(),
         Shape::Text(text) => text.into(),
         Shape::Error(text) => json!({ "error": text }),
-        Shape::Bytes(bytes) => bytes_json(bytes),
+        Shape::Bytes(bytes) => {
+            str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Value::from)
+        }
         Shape::List(items) => items.into_iter().map(to_json).collect(),
     }
 }

@@ -23,6 +23,8 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// After these, the server sends messages until the connection is closed.
 const STREAMING: [&str; 4] = ["subscribe", "psubscribe", "ssubscribe", "monitor"];
+/// These change only their connection. Sent alone, they would seem to apply to the next call of this program.
+const FOR_CONNECTION: [&str; 4] = ["multi", "watch", "select", "keyspace"];
 
 /// Send any Redis command
 ///
@@ -38,7 +40,7 @@ const STREAMING: [&str; 4] = ["subscribe", "psubscribe", "ssubscribe", "monitor"
   quorate redis -- set option --verbose
   printf 'multi\\nincr a\\nincr b\\nexec\\n' | quorate redis")]
 pub struct Args {
-    /// The command and its arguments. Put -- before them if one starts with two hyphens
+    /// The command and its arguments. Put -- before them if one looks like a flag
     #[arg(value_name = "COMMAND")]
     words: Vec<OsString>,
     /// Redis ports, comma-separated; the first one that responds is used [default: those of the nodes of --endpoints]
@@ -62,12 +64,12 @@ impl Args {
                 return session.run_lines().await;
             }
 
-            if self.words[0].eq_ignore_ascii_case("multi") {
-                // The next commands would use other connections, and run at once.
-                let advice = "a transaction needs one connection: send its lines to standard input";
+            let words: Vec<Bytes> = self.words.iter().map(|word| word.as_bytes().to_vec().into()).collect();
+            if is_one_of(&words, &FOR_CONNECTION) {
+                let advice = "this command lasts for one connection: use --select or --keyspace, or send \
+                              several lines to standard input";
                 return Err(Failure::Usage(advice.to_owned()));
             }
-            let words: Vec<Bytes> = self.words.iter().map(|word| word.as_bytes().to_vec().into()).collect();
             session.run(&words).await
         })
     }
@@ -83,7 +85,13 @@ impl Args {
             (false, false) => Format::Raw,
         };
 
-        let mut session = Session { link, format, timeout: self.connection.timeout, is_broken: false };
+        let mut session = Session {
+            link,
+            format,
+            timeout: self.connection.timeout,
+            is_broken: false,
+            is_in_transaction: false,
+        };
         if let Some(database) = self.select {
             session.call(&["SELECT".into(), database.to_string().into()]).await?;
         }
@@ -94,13 +102,26 @@ impl Args {
 /// Moves the flags before the Redis command. `arguments` follow the word `redis`, and `definition` describes them.
 ///
 /// Clap would either refuse `-inf`, or send a later `--password` to the server as data.
-#[must_use]
-pub fn flags_first(definition: &clap::Command, arguments: Vec<OsString>) -> Vec<OsString> {
+///
+/// # Errors
+/// The advice for a flag of `redis-cli`. As data, `-n 3` would let a command change the wrong database.
+pub fn flags_first(definition: &clap::Command, arguments: Vec<OsString>) -> Result<Vec<OsString>, String> {
+    if arguments == ["-h"] {
+        return Ok(arguments);
+    }
+
     let mut flags = Vec::new();
     let mut words = Vec::new();
 
     let mut rest = arguments.into_iter();
     while let Some(argument) = rest.next() {
+        if let Some(advice) = advice_for_foreign_flag(argument.as_bytes()) {
+            let flag = argument.display();
+            return Err(format!(
+                "there is no flag {flag}: use {advice}. If it is data, put -- before the command\n"
+            ));
+        }
+
         match argument.to_str().and_then(|text| text.strip_prefix("--")) {
             Some("") => words.extend(rest.by_ref()),
             Some(name) => {
@@ -114,7 +135,18 @@ pub fn flags_first(definition: &clap::Command, arguments: Vec<OsString>) -> Vec<
             None => words.push(argument),
         }
     }
-    [flags, vec!["--".into()], words].concat()
+    Ok([flags, vec!["--".into()], words].concat())
+}
+
+fn advice_for_foreign_flag(argument: &[u8]) -> Option<&'static str> {
+    match argument {
+        b"-h" | b"-p" | b"-s" | b"-u" => Some("--to HOST:PORT"),
+        b"-a" | b"--pass" => Some("--user NAME:PASSWORD"),
+        b"-n" => Some("--select N"),
+        b"--tls" => Some("--cacert FILE, or --endpoints https://HOST:PORT"),
+        [b'-', letter] if letter.is_ascii_alphabetic() => Some("--help to list the flags"),
+        _ => None,
+    }
 }
 
 /// One connection, and how its replies are printed.
@@ -124,6 +156,8 @@ struct Session {
     timeout: Option<Duration>,
     /// A reply is missing, so a later one could be taken for that of another command.
     is_broken: bool,
+    /// The node only queues commands.
+    is_in_transaction: bool,
 }
 
 impl Session {
@@ -135,12 +169,12 @@ impl Session {
             if is_interactive {
                 eprint!("redis> ");
             }
-            let Some((line, number)) = lines.next() else { return Ok(()) };
+            let Some((line, number)) = lines.next() else { return self.finish() };
 
             let result = match split_inline(&line?) {
                 None => Err(Failure::Usage("a quote is not closed".to_owned())),
                 Some(words) if words.is_empty() => continue,
-                Some(words) if is_one_of(&words, &["quit", "exit"]) => return Ok(()),
+                Some(words) if is_one_of(&words, &["quit", "exit"]) => return self.finish(),
                 Some(words) => self.run(&words).await,
             };
             match result {
@@ -156,11 +190,31 @@ impl Session {
         }
     }
 
+    fn finish(&self) -> Result<(), Failure> {
+        if self.is_in_transaction {
+            return Err(Failure::new("the input ended before EXEC, so the transaction was discarded"));
+        }
+        Ok(())
+    }
+
     /// Sends a command, and prints its reply or its messages.
     async fn run(&mut self, words: &[Bytes]) -> Result<(), Failure> {
+        // It has a reply for each channel, and later commands would get those.
+        if words[0].to_ascii_lowercase().ends_with(b"unsubscribe") {
+            return Err(Failure::Usage("this connection has no subscription; Ctrl-C ends one".to_owned()));
+        }
+
+        if is_one_of(words, &["exec", "discard", "reset"]) {
+            self.is_in_transaction = false;
+        }
         let reply = self.call(words).await?;
+        self.is_in_transaction |= is_one_of(words, &["multi"]);
         self.print(&reply)?;
-        if !is_one_of(words, &STREAMING) {
+
+        if is_one_of(words, &["exec"]) {
+            return check_transaction(&reply);
+        }
+        if self.is_in_transaction || !is_one_of(words, &STREAMING) {
             return Ok(());
         }
 
@@ -212,6 +266,20 @@ impl Session {
     }
 }
 
+/// Fails unless each command of a transaction has succeeded.
+fn check_transaction(reply: &Reply) -> Result<(), Failure> {
+    let Reply::Array(replies) = reply else {
+        return Err(Failure::new("a watched key has changed, so the transaction was not executed"));
+    };
+    match replies.iter().position(Reply::is_error) {
+        Some(index) => Err(Failure::new(format!(
+            "command {} of the transaction failed; the others were executed",
+            index + 1
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn is_one_of(words: &[Bytes], names: &[&str]) -> bool {
     names.iter().any(|name| words[0].eq_ignore_ascii_case(name.as_bytes()))
 }
@@ -229,10 +297,11 @@ mod tests {
             ("--json get --select=1 k", "--json --select=1 -- get k"),
             ("set k -- --json", "-- set k --json"),
             ("del k --misspelled", "--misspelled -- del k"),
-            ("-h", "-h --"),
+            ("-h", "-h"),
+            ("-- set k -n", "-- set k -n"),
         ] {
             let sorted = flags_first(&definition, line.split(' ').map(Into::into).collect());
-            assert_eq!(sorted.join(OsStr::new(" ")), expect);
+            assert_eq!(sorted.unwrap().join(OsStr::new(" ")), expect);
         }
     }
 }
