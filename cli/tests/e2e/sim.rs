@@ -95,7 +95,9 @@ fn the_verdict_comes_first_and_counters_on_request() {
 fn a_seed_says_what_happened_and_how_to_get_its_timeline() {
     let dir = tempfile::tempdir().unwrap();
     let (_, text) = code_and_text(&sim(dir.path(), &["--seed", "17"]));
-    for expect in ["becomes the leader", "What was checked:", "are linearizable ("] {
+    for expect in
+        ["becomes the leader", "crashes: ", "must recover", "What was checked:", "are linearizable ("]
+    {
         assert!(text.contains(expect), "{text}");
     }
 

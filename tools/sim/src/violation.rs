@@ -95,6 +95,7 @@ impl Invariant {
             Invariant::StateMachineSafety => {
                 format!("every {node} {applies} the same command at the same {position}")
             }
+            Invariant::Liveness => "a healed cluster serves requests".to_owned(),
             _ => self.guarantee().to_owned(),
         }
     }

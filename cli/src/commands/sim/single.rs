@@ -53,12 +53,12 @@ fn held(
     if let Some(path) = &args.save {
         write(path, &scenario.to_toml())?;
     }
+    let again = command(arguments, scenario).replacen("quorate sim", &format!("{} sim", program()), 1);
     if let Some(path) = &args.html {
         let events = outcome.trace.events();
-        let command = command(arguments, scenario);
         let coverage = &outcome.coverage;
         let violation = None;
-        let story = Explanation { scenario, violation, events, command: &command, coverage };
+        let story = Explanation { scenario, violation, events, command: &again, coverage };
         write(path, &explain::html(&story))?;
     }
     let exit_reason =
@@ -98,7 +98,6 @@ fn held(
     if let Some(path) = &args.html {
         writeln!(out, "report written to {}", path.display())?;
     } else {
-        let again = command(arguments, scenario).replacen("quorate sim", &format!("{} sim", program()), 1);
         writeln!(out, "The timeline, as a page:  {again} --html timeline.html")?;
         writeln!(out, "Every event, as text:     {again} --trace")?;
     }

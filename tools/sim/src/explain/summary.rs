@@ -2,14 +2,16 @@
 
 use super::text::{counted, one_line};
 use crate::outcome::Outcome;
-use crate::scenario::Scenario;
+use crate::scenario::{FaultKind, Scenario};
 use crate::trace::{Event, EventKind};
 use crate::violation::Invariant;
 use quorate_consensus::raft::Role;
 use quorate_types::Time;
 
 /// With this many events, the whole text fits on a screen.
-const EVENTS_MAX: usize = 14;
+const EVENTS_MAX: usize = 16;
+/// A longer timeline keeps its end, which shows the recovery.
+const LAST_EVENTS: usize = 5;
 const LINE_LEN_MAX: usize = 100;
 /// The invariants that every run checks, also that of a single protocol.
 const COMMON: [Invariant; 4] = [
@@ -34,49 +36,84 @@ pub fn summary(scenario: &Scenario, outcome: &Outcome) -> String {
 
     lines.push(String::new());
     lines.push(format!(
-        "  The simulator injected {}. {} of {} between nodes were lost.",
-        counted(counts.fault_count(), "fault"),
+        "  {} of {} began. The network lost {} of {}.",
+        counts.fault_count(),
+        counted(scenario.faults.len() as u64, "planned fault"),
         counts.lost_messages,
         counted(counts.messages, "message")
     ));
     lines.push(format!(
-        "  Clients sent {}: {} succeeded, {} failed, and {} had an unknown outcome.",
+        "  Clients sent {}: {} succeeded, {} had no effect, and {} had an unknown outcome.",
         counted(counts.done + counts.failed + counts.unknown, "request"),
         counts.done,
         counts.failed,
         counts.unknown
     ));
 
-    lines.push("\nWhat was checked:".to_owned());
+    let heading = if outcome.inconclusive.is_some() {
+        "What was checked, but not all of it decided"
+    } else {
+        "What was checked"
+    };
+    lines.push(format!("\n{heading}:"));
     lines.extend(checks(scenario, outcome));
     lines.join("\n") + "\n"
 }
 
-/// The first faults, elections and restarts.
+/// Faults, restarts, and the elections of the default keyspace.
 fn timeline(scenario: &Scenario, events: &[Event]) -> Vec<String> {
-    let mut lines = Vec::new();
+    let mut started = Vec::new();
+    let mut moments = Vec::new();
     for event in events {
-        if let Some(text) = describe(scenario, event) {
-            lines.push(format!("{:>9}  {}", seconds(event.at), one_line(&text, LINE_LEN_MAX)));
+        if matches!(event.what, EventKind::Started { .. }) && !started.contains(&event.actor) {
+            started.push(event.actor);
+        } else if let Some(text) = describe(scenario, event) {
+            moments.push((event.at, text));
         }
     }
 
+    let healed_at = Time(scenario.faulty_ms * 1_000_000);
+    moments.insert(moments.partition_point(|(at, _)| *at < healed_at), (healed_at, healing(scenario)));
+
+    let mut lines = Vec::new();
+    for (at, text) in moments {
+        lines.push(format!("{:>9}  {}", seconds(at), one_line(&text, LINE_LEN_MAX)));
+    }
     if lines.len() > EVENTS_MAX {
-        let omitted = lines.split_off(EVENTS_MAX - 1).len();
-        lines.push(format!("{:>9}  {omitted} more faults, elections and restarts", "…"));
+        let omitted = EVENTS_MAX - LAST_EVENTS - 1..lines.len() - LAST_EVENTS;
+        let gap = format!("{:>9}  {} more events", "…", omitted.len());
+        lines.splice(omitted, [gap]);
     }
     lines
+}
+
+fn healing(scenario: &Scenario) -> String {
+    let is_healed = |node: &u64| {
+        scenario.settings.healing || scenario.core.contains(node) || scenario.liars.contains(node)
+    };
+    match (1..=scenario.hosts()).filter(|node| !is_healed(node)).count() {
+        0 => "the faults end, and the cluster must recover".to_owned(),
+        cut_off => format!(
+            "the faults end, and the cluster must recover with {} cut off",
+            counted(cut_off as u64, "node")
+        ),
+    }
 }
 
 fn describe(scenario: &Scenario, event: &Event) -> Option<String> {
     let actor = event.actor;
     match &event.what {
-        EventKind::FaultBegan { description, .. } => Some(description.clone()),
+        EventKind::FaultBegan { fault, description } => match scenario.faults[*fault].kind {
+            // These take effect later or never. If they do, the node crashes.
+            FaultKind::Crash { .. } | FaultKind::FailSync { .. } | FaultKind::FailTables { .. } => None,
+            _ => Some(description.clone()),
+        },
+        EventKind::Crashed { how } => Some(format!("{actor} crashes: {how}")),
         EventKind::Became { role: Role::Leader, .. } => {
             let leader = scenario.protocol.map_or("leader", |protocol| protocol.words().leader());
             Some(format!("{actor} becomes the {leader}"))
         }
-        EventKind::Started { .. } if event.at > Time(0) => Some(format!("{actor} starts")),
+        EventKind::Started { .. } => Some(format!("{actor} restarts")),
         _ => None,
     }
 }

@@ -11,9 +11,15 @@
     scale = fitScale();
     later();
   }
+  /** Zooms to the part of the run in which faults begin. Later, the cluster is mostly idle. */
+  function toFaults() {
+    fit();
+    const last = events.findLast((event) => event[2] === FAULT);
+    if (last?.[0]) scale = Math.max(scale, plotWidth() / (last[0] * 1.3));
+  }
   /** Zooms to the last events before the violation, with a small margin after it. */
   function toViolation() {
-    if (broken === null) { fit(); return; }
+    if (broken === null) { toFaults(); return; }
     const at = firstAt(events, broken + 1, timeOfEvent);
     const nodes = lanes.filter((lane) => lane.sort === 1).length;
     const first = events[Math.max(at - 26 * Math.max(nodes, 2), 0)];
