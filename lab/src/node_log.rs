@@ -2,7 +2,7 @@
 
 use quorate_command::failure::Failure;
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 /// In the data directory of the cluster.
@@ -10,6 +10,8 @@ pub(crate) const LOG_DIR: &str = "logs";
 const LEN_MAX_BYTES: u64 = 16 << 20;
 /// How much of the end is searched for the reason of an exit.
 const TAIL_LEN_BYTES: u64 = 4 << 10;
+/// It separates the lines of a process from those of the one before.
+const START_MARK: &str = "--- the process starts ---";
 
 /// The file `logs/NODE.log`.
 pub(crate) struct NodeLog(PathBuf);
@@ -19,16 +21,21 @@ impl NodeLog {
         NodeLog(data.join(LOG_DIR).join(format!("{node}.log")))
     }
 
-    /// Opens it for appending.
+    /// Opens it for a new process.
     pub(crate) fn open(&self) -> Result<File, Failure> {
         let created = fs::create_dir_all(self.0.parent().expect("it is in a directory"));
         let file = created.and_then(|()| File::options().create(true).append(true).open(&self.0));
-        file.map_err(|source| Failure::File { path: self.0.clone(), source })
+        let mut file = file.map_err(|source| Failure::File { path: self.0.clone(), source })?;
+
+        // A node also starts on a full disk.
+        let _ = writeln!(file, "{START_MARK}");
+        Ok(file)
     }
 
     /// Moves the lines of a full log to `NODE.log.1`. The node keeps its open file, so it is copied and truncated.
     pub(crate) fn rotate(&self) -> io::Result<()> {
         if fs::metadata(&self.0)?.len() > LEN_MAX_BYTES {
+            // If the disk has no room for the copy, the data needs the space more than old lines do.
             let copied = fs::copy(&self.0, self.0.with_extension("log.1"));
             File::create(&self.0)?;
             copied?;
@@ -44,8 +51,9 @@ impl NodeLog {
         file.read_to_end(&mut tail)?;
 
         let tail = String::from_utf8_lossy(&tail);
+        let tail = tail.rsplit(START_MARK).next().unwrap_or_default().trim();
         let error = tail.rsplit_once("quorate: ").map(|(_, error)| error);
-        Ok(error.or(tail.lines().last()).unwrap_or_default().trim().to_owned())
+        Ok(error.or(tail.lines().last()).unwrap_or("its log has no message").trim().to_owned())
     }
 }
 
@@ -75,5 +83,8 @@ mod tests {
 
         assert!(file.metadata().unwrap().len() < 100 && dir.path().join("logs/n1.log.1").exists());
         assert_eq!(log.last_error().unwrap(), "the disk is full");
+
+        log.open().unwrap();
+        assert_eq!(log.last_error().unwrap(), "its log has no message");
     }
 }

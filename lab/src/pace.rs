@@ -64,7 +64,7 @@ pub(crate) fn lowered_rate(reached: f64, wanted: u32, unit: &str) -> Option<Stri
 
     let build = if quorate_command::SLOW_BUILD.is_some() { " with a development build" } else { "" };
     Some(format!(
-        "The demo lowered its rate from {} to {} {unit}, to suit this machine{build}.",
+        "The demo lowered its rate from {} to {} {unit}: the cluster did not keep up on this machine{build}.",
         grouped(wanted.into()),
         grouped(reached as u64)
     ))

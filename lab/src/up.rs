@@ -428,7 +428,8 @@ impl Args {
             println!("  logs in {}", self.data.join(LOG_DIR).display());
         }
         self.warn_of_other_servers(&endpoints, redis_ports);
-        if let Some(endpoint) = endpoints.first() {
+        // The greeting may suggest killing the first node.
+        if let Some(endpoint) = endpoints.get(usize::from(self.processes)).or(endpoints.first()) {
             println!("\nSee the cluster in a browser: http://{endpoint}/");
         }
         println!("\nTry, in another terminal in this directory:\n");

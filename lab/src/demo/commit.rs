@@ -46,6 +46,7 @@ impl Args {
                 println!("  {name:<16}{bar} {seconds:.1} s");
             }
         }
+        println!("\nA cluster keeps the decision, so another process can finish without the coordinator.");
         Ok(())
     }
 }

@@ -96,7 +96,8 @@ impl Args {
             ..ChildrenConfig::temporary(dir.path(), &NODES, slowdown)?
         };
         eprintln!("starting {} nodes, with logs in {} …", NODES.len(), dir.path().join(LOG_DIR).display());
-        let children = Children::start(&config).await?;
+        let with_logs = |failure| keep_logs(dir.path(), failure);
+        let children = Children::start(&config).await.map_err(with_logs)?;
         let nodes: Vec<SocketAddr> = config.redis.iter().filter_map(|address| address.parse().ok()).collect();
         let players = self.players as usize;
         let is_over = AtomicBool::new(false);
@@ -104,7 +105,7 @@ impl Args {
         let game = Arc::new(Game { nodes, players, meter: Meter::new(), is_over, is_stopped });
         let outcome = tokio::select! {
             outcome = self.play(&game, &children, &config.members) => {
-                outcome.map_err(|failure| keep_logs(dir.path(), failure))
+                outcome.map_err(with_logs)
             }
             stopped = stop.wait(&[]) => stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
         };

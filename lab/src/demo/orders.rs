@@ -120,19 +120,20 @@ impl Args {
             "starting five services and {nodes}, with logs in {} …",
             dir.path().join(LOG_DIR).display()
         );
-        let children = Children::start(&config).await?;
+        let with_logs = |failure| keep_logs(dir.path(), failure);
+        let children = Children::start(&config).await.map_err(with_logs)?;
         if let Some(in_flight) = self.in_flight {
             let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
-            let shop = Shop::open(urls.collect(), self.postgres.as_ref(), None).await?;
+            let shop = Shop::open(urls.collect(), self.postgres.as_ref(), None).await.map_err(with_logs)?;
             let outcome =
                 throughput::measure(&shop, &children.pids, in_flight.into(), self.duration, self.json).await;
             children.stop().await;
-            return outcome;
+            return outcome.map_err(with_logs);
         }
         let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
         let outcome = tokio::select! {
             outcome = self.play(urls.collect(), format!("redis://{}", config.redis.join(",")), &children) => {
-                outcome.map_err(|failure| keep_logs(dir.path(), failure))
+                outcome.map_err(with_logs)
             }
             stopped = stop.wait(&[]) => stopped.and(Err(Failure::new("stopped early: nothing was checked"))),
         };
@@ -243,6 +244,8 @@ impl Args {
         let undone = sagas.len() - confirmed;
         let taken_over = sagas.values().filter(|saga| saga.was_taken_over()).count();
         let waited = percentiles(placed.iter().map(|time| time.as_millis() as u64));
+        // Few customers wait during a failover, so percentiles can miss it.
+        let longest_ms = placed.iter().max().map_or(0, |time| time.as_millis() as u64);
         let total = percentiles(sagas.values().map(took_ms));
         let good = self.good_times_ms(sagas);
         let services = [
@@ -256,7 +259,7 @@ impl Args {
             let value = json!({
                 "orders": sagas.len(), "confirmed": confirmed, "undone": undone, "half_done": 0,
                 "taken_over": taken_over, "repaired": repaired,
-                "placed_p50_ms": waited[0], "placed_p99_ms": waited[1],
+                "placed_p50_ms": waited[0], "placed_p99_ms": waited[1], "placed_max_ms": longest_ms,
                 "ended_p50_ms": total[0], "ended_p99_ms": total[1],
                 "good_p50_ms": good[0], "good_p99_ms": good[1],
                 "requests": services.iter().map(|(_, books)| books.requests).sum::<u64>(),
@@ -264,13 +267,7 @@ impl Args {
             });
             return Ok(print_json(&value)?);
         }
-        println!("\n{:<11}{:>9}{:>10}{:>8}{:>8}", "service", "requests", "repeated", "done", "undone");
-        for (name, books) in services {
-            let numbers =
-                [books.requests, books.repeated, books.done.len() as u64, books.undone.len() as u64];
-            let [requests, repeated, done, undone] = numbers.map(grouped);
-            println!("{name:<11}{requests:>9}{repeated:>10}{done:>8}{undone:>8}");
-        }
+        print_books(&services);
         print_example(sagas);
         println!(
             "\nOf {} orders, {} are confirmed and {} are completely undone. None is half done.",
@@ -289,16 +286,28 @@ impl Args {
             }
         }
         println!(
-            "  each confirmed order got one mail {} s later, through a stream",
+            "  each confirmed order got one mail through a stream, after a timer of {} s",
             shop::MAIL_AFTER.as_secs()
         );
         println!(
-            "  {} orders were stuck, until an operator said that the card was not charged",
+            "  {} orders had a payment with an unknown result; the demo resolved them as an operator would",
             grouped(*repaired)
         );
-        println!("  until an order was accepted:      p50 {} ms, p99 {} ms", waited[0], waited[1]);
+        println!(
+            "  until an order was accepted:      p50 {} ms, p99 {} ms, longest {longest_ms} ms",
+            waited[0], waited[1]
+        );
         println!("  until it was confirmed or undone: p50 {} ms, p99 {} ms", total[0], grouped(total[1]));
         Ok(())
+    }
+}
+
+fn print_books(services: &[(&str, &services::Books)]) {
+    println!("\n{:<11}{:>9}{:>10}{:>8}{:>8}", "service", "requests", "repeated", "done", "undone");
+    for (name, books) in services {
+        let numbers = [books.requests, books.repeated, books.done.len() as u64, books.undone.len() as u64];
+        let [requests, repeated, done, undone] = numbers.map(grouped);
+        println!("{name:<11}{requests:>9}{repeated:>10}{done:>8}{undone:>8}");
     }
 }
 

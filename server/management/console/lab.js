@@ -62,7 +62,9 @@ function drawNetwork({ nodes, links, keyspaces }) {
     const [x, y] = PLACES[position];
     const leads = node.leads.map(level).filter(Boolean);
     const role = node.state !== "running" ? "down" : leads.length ? "leader" : "follower";
-    const state = node.state !== "running" ? node.state : leads.length ? `leads ${leads.join(", ")}` : "follows";
+    const isAlone = links.every((link) => link.is_cut || !link.between.includes(position));
+    const activity = leads.length ? `leads ${leads.join(", ")}` : isAlone ? "is cut off" : "follows";
+    const state = node.state !== "running" ? node.state : activity;
     const text = node.clock_ahead_s ? `${state}, clock ${node.clock_ahead_s / 3600} h ahead` : state;
     const next = node.state === "paused" ? "resume" : "pause";
     const description = `${node.name} ${text}. ${next === "pause" ? "Pause it" : "Let it continue"}`;
@@ -132,7 +134,9 @@ function advise({ nodes, links, keyspaces, verdict }) {
   if (cut.length === 0) {
     // The loss of a leader would add an election to the picture.
     const follower = nodes.findIndex((node) => !keyspaces.some(({ name }) => node.leads.includes(name)));
-    return { ...cutOff(Math.max(follower, 0)), text: "All links work. Start with a network partition: cut both links of one node, and watch its rows below." };
+    const next = verdict ? "Next, cut a single link, pause the leader, or take the tour."
+      : "Start with a network partition: cut both links of one node, and watch its rows below.";
+    return { ...cutOff(Math.max(follower, 0)), text: `All links work. ${next}` };
   }
 
   if (cut.length === 1) {
@@ -146,8 +150,8 @@ function advise({ nodes, links, keyspaces, verdict }) {
   if (cut.length === links.length) return { ...check, text: "Each node is alone, so there is no majority. Only cart accepts writes." };
 
   const alone = nodes.find((_, position) => cut.every((link) => link.between.includes(position)));
-  const text = `This is a partition: ${alone?.name} is alone. There, balance refuses requests, catalog and visits serve old data, and cart still accepts writes. `
-    + "The other two nodes are a majority, and continue.";
+  const text = `This is a partition: ${alone?.name} is alone. There, balance refuses requests, and catalog and visits serve old data. `
+    + "The majority continues. cart accepts writes on both sides, so each side misses those of the other until the repair.";
   return { ...check, text };
 }
 
@@ -182,7 +186,7 @@ function show(lab) {
     const menu = /** @type {HTMLSelectElement} */ (find(id));
     if (menu.options.length === 1) lab.nodes.forEach((node, position) => menu.add(new Option(node.name, String(position))));
   }
-  find("recorded").textContent = `${count(lab.recorded)} requests recorded`;
+  find("recorded").textContent = `${count(lab.recorded)} requests recorded${lab.verdict?.details.length ? " since the check" : ""}`;
   const check = /** @type {HTMLButtonElement} */ (find("check"));
   check.disabled = lab.verdict?.state === "running";
   if (!lab.verdict) return;

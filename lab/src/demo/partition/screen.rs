@@ -90,7 +90,19 @@ fn timeline(requests: &[Request], schedule: &Schedule, seconds: u64, is_colored:
         }
     }
     lines.push(format!("{:LABEL_WIDTH$}██ writes and reads   ░░ only reads   ·· neither", ""));
+    if has_slow_seconds(requests, schedule, seconds) {
+        lines.push("Gaps outside the partition are slow responses: six nodes share this machine.".to_owned());
+    }
     lines
+}
+
+/// Whether clients had to wait in a region that was never cut off.
+fn has_slow_seconds(requests: &[Request], schedule: &Schedule, seconds: u64) -> bool {
+    let has_gap = |keyspace, region| {
+        (0..seconds).any(|second| Service::of(within(requests, keyspace, region, second)) != Service::Full)
+    };
+    let mut connected = (0..REGIONS.len()).filter(|region| *region != schedule.region);
+    connected.any(|region| (0..KEYSPACES.len()).any(|keyspace| has_gap(keyspace, region)))
 }
 
 /// The requests of a keyspace and region that ended within a second.
