@@ -280,6 +280,7 @@ fn start_proxy(cluster: &Cluster, pending: Arc<Mutex<Option<Fault>>>) -> String 
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn each_source_finds_a_key_that_was_dropped_doubled_or_misplaced() {
     let cluster = Cluster::start(&steady().nodes(1));
     let dir = tempfile::tempdir().unwrap();

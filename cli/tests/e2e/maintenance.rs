@@ -5,6 +5,7 @@ use crate::etcdctl::Etcdctl;
 use crate::process::wait_until;
 
 #[test]
+#[ignore = "slow"]
 fn a_full_store_says_so_and_mends_itself() {
     if !Etcdctl::is_installed() {
         quorate_processes::skip("etcdctl is not installed");

@@ -238,6 +238,7 @@ fn fetch_dump(node: &quorate_processes::Node, dir: &Path) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn files_that_lack_a_shard_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     if redis(dir.path(), "unused.rdb").is_none() {

@@ -222,6 +222,7 @@ fn the_services_of_a_team_count_for_its_quota() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_copy_in_the_place_of_a_home_parks_its_sagas_and_so_does_the_return_of_the_original() {
     let cluster = start(steady().nodes(1));
     let shop = Team::log_in(&cluster, "shop");

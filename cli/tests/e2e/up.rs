@@ -241,7 +241,6 @@ fn followers_may_send_redis_clients_to_the_leader() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn a_leaderboard_survives_the_loss_of_its_leader() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();

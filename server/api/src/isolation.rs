@@ -274,6 +274,7 @@ async fn listen(world: &World) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_tenant_learns_nothing_about_another_one_and_changes_nothing_there() {
     let world = World::start().await;
     let _connections = world.fill().await;

@@ -47,19 +47,29 @@ pub fn cases(full: u64) -> Config {
     Config::with_cases(scaled(full).try_into().unwrap_or(u32::MAX))
 }
 
-/// Whether tests run exactly the counts that they state, as in continuous integration.
+/// Whether tests run at least the counts that they state, as in continuous integration.
 #[must_use]
 pub fn is_full_scale() -> bool {
-    scale() == 1.0 && single_seed().is_none()
+    scale() >= 1.0 && single_seed().is_none()
 }
 
-/// Asserts something about all seeds together, such as that a rare situation has occurred a hundred times. Such a
-/// figure belongs to one set of seeds, so it is checked only at [full scale](is_full_scale).
+/// Asserts a lower bound for all seeds together, such as that a rare situation has occurred a hundred times. It is
+/// checked only at [full scale](is_full_scale).
 #[macro_export]
 macro_rules! assert_coverage {
     ($($assertion:tt)+) => {
         if $crate::is_full_scale() {
             assert!($($assertion)+);
+        }
+    };
+}
+
+/// Like [`assert_coverage!`], for a figure with an upper bound. More seeds would exceed it, so the scale must be 1.
+#[macro_export]
+macro_rules! assert_distribution {
+    ($($assertion:tt)+) => {
+        if $crate::scaled(1) == 1 {
+            $crate::assert_coverage!($($assertion)+);
         }
     };
 }

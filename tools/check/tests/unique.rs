@@ -6,7 +6,7 @@ use quorate_check::limits::Budget;
 use quorate_check::linear::unique;
 use quorate_check::model::{Access, Calls, Discipline, Item, Model, UnsupportedOp};
 use quorate_check::verdict::{Refutation, Relation, Verdict, Violation, Witness};
-use quorate_testkit::{assert_coverage, seeds};
+use quorate_testkit::{assert_distribution, seeds};
 use quorate_types::Rng;
 
 /// Calls and results for all disciplines.
@@ -334,7 +334,7 @@ fn agree(discipline: Discipline) {
         }
     }
     let counts = format!("{discipline:?}: {held} held, {violated} violated, {declined} declined");
-    assert_coverage!(held > SEEDS / 5 && violated > SEEDS / 5 && declined < SEEDS / 4, "{counts}");
+    assert_distribution!(held > SEEDS / 5 && violated > SEEDS / 5 && declined < SEEDS / 4, "{counts}");
 }
 
 #[test]

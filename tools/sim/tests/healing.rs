@@ -35,6 +35,7 @@ fn each_rule_holds_and_its_bug_is_found() {
 
 /// A full disk had room for one copy of the identity. A leader needed two damaged members before it had a snapshot.
 #[test]
+#[ignore = "slow"]
 fn seeds_that_have_found_faults_heal() {
     for seed in [798, 11_491, 16_198] {
         assert!(heals(seed, None), "quorate sim --healing --seed {seed}");

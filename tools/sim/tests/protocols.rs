@@ -68,8 +68,9 @@ fn every_bug_of_a_protocol_is_found() {
             let known = known.lines().find_map(|line| line.strip_prefix(&name)?.trim().parse().ok());
             let seeds = if is_search { 0..LIMIT } else { known.map_or(0..0, |seed| seed..seed + 1) };
             let hit = seeds.into_iter().find_map(|seed| Some((seed, broken_by(bug, protocol, seed)?)));
-            let (seed, (scenario, violation)) =
-                hit.unwrap_or_else(|| panic!("{name} is not found; search again with UPDATE=1"));
+            let (seed, (scenario, violation)) = hit.unwrap_or_else(|| {
+                panic!("{name} is not found; search again with UPDATE=1 and `-- --ignored`")
+            });
             let correct = Scenario { bug: None, ..scenario };
             assert_eq!(
                 run(&correct, false).violation,
@@ -179,5 +180,5 @@ fn the_comparison_in_the_documentation_is_up_to_date() {
         return std::fs::write(path, page).expect("the page is written");
     }
     let written = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(written == page, "run this test again with UPDATE=1");
+    assert!(written == page, "run this test again with UPDATE=1 and `-- --ignored`");
 }

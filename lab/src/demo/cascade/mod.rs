@@ -195,7 +195,6 @@ mod tests {
 
     /// In virtual time. The queues, timeouts and retries are the same.
     #[tokio::test(start_paused = true)]
-    #[ignore = "slow"]
     async fn the_shop_collapses_only_without_policies() {
         let phases = Phases { slow: 2, repaired: 6, end: 14 };
         for slowdown in [Slowdown::NONE, Slowdown(4)] {

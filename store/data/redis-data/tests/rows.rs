@@ -6,7 +6,7 @@ use quorate_redis_data::{Command, Dataset, Effect, TABLES, UnixMs};
 use quorate_redis_oracle::{Step, sequence};
 use quorate_resp::Reply;
 use quorate_table::{Batch, Direction, MemoryTables, Read, Tables};
-use quorate_testkit::{assert_coverage, seeds};
+use quorate_testkit::seeds;
 use quorate_types::{Bytes, Rng};
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -210,7 +210,7 @@ fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
         turned += u64::from(numbers.min() > Some(vec![0; 8]));
         assert!(row_count(&tables) < 600, "{}", row_count(&tables));
     }
-    assert_coverage!(turned == 4, "the first pages are gone");
+    assert_eq!(turned, seeds(4).count() as u64, "the first pages are gone");
 }
 
 /// A collection that is written all the time is never old itself, but its unchanged parts must still be rewritten.

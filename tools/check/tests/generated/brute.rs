@@ -17,7 +17,7 @@ use quorate_check::model::Kind;
 use quorate_check::subject::Subject;
 use quorate_check::txn;
 use quorate_check::verdict::{Refutation, Report, Verdict, VerdictKind, Violation, Witness};
-use quorate_testkit::{assert_coverage, seeds};
+use quorate_testkit::{assert_distribution, seeds};
 use quorate_types::Rng;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -208,7 +208,7 @@ fn transaction_verdicts_agree_with_the_search_through_all_orders() {
             quotes_are_true(&history, &report, &shown);
         }
         let is_spread = tally.len() == 18 && tally.values().all(|count| *count > 5);
-        assert_coverage!(is_spread, "{tally:?}");
+        assert_distribution!(is_spread, "{tally:?}");
     }
 }
 

@@ -3,7 +3,7 @@
 use super::{Diagnosis, Unknown, diagnose};
 use crate::span::{Span, Spans};
 use crate::{Metrics, Onset};
-use quorate_testkit::{assert_coverage, seeds};
+use quorate_testkit::seeds;
 use quorate_types::Rng;
 
 const MS: u64 = 1_000_000;
@@ -173,7 +173,8 @@ fn noise_hides_no_cause_and_is_none() {
         let healthy = Shop::diagnose_with(Some(rng), Fault::None, 0, 0);
         assert_eq!(healthy, Err(Unknown::Healthy), "seed {seed}");
     }
-    assert_coverage!(right * 100 >= CASES * 95, "{right} of {CASES} causes came first");
+    let count = seeds(CASES).count() as u64;
+    assert!(right * 100 >= count * 95, "{right} of {count} causes came first");
 }
 
 /// A sample each second for half a minute. Its value, or the rate of a counter, is `high` in `during`.

@@ -10,7 +10,7 @@ use quorate_sim::client::{Clients, Guarantee, Histories, RequestKind};
 use quorate_sim::judge::{Judged, judge};
 use quorate_sim::scenario::{ApiCall, Operation};
 use quorate_sim::trace::CallOutcome::{self, Done, Failed};
-use quorate_testkit::{assert_coverage, seeds};
+use quorate_testkit::{assert_coverage, assert_distribution, seeds};
 use quorate_types::Rng;
 use std::time::Duration;
 
@@ -135,7 +135,7 @@ fn concurrent_transactions_conflict() {
         both += 1 - failed;
         assert_eq!(judge(&histories), Judged::default());
     }
-    assert_coverage!((1..20).contains(&both), "some are concurrent, some are not: {both}");
+    assert_distribution!((1..20).contains(&both), "some are concurrent, some are not: {both}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use quorate_node::declaration::Durability;
 use quorate_sim::Scenario;
 use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
 use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Keyspace, Shape, Target};
-use quorate_testkit::{assert_coverage, seeds};
+use quorate_testkit::{assert_coverage, assert_distribution, seeds};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The calls that a workload can contain in a keyspace.
@@ -85,8 +85,8 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
         |seed| draw(seed, &DrawOptions { redis: Some(true), ..DrawOptions::default() }).new_members > 0;
     assert!((0..200).any(comes), "clusters with Redis data also have membership changes");
     assert_coverage!(levels.len() == 2);
-    assert_coverage!((30..120).contains(&from_memory), "{from_memory}");
-    assert_coverage!((20..150).contains(&right), "{right}");
+    assert_distribution!((30..120).contains(&from_memory), "{from_memory}");
+    assert_distribution!((20..150).contains(&right), "{right}");
     // A workload that only one type of keyspace supports determines that type.
     let of = |workload| {
         draw(1, &DrawOptions { workloads: [workload].into(), ..DrawOptions::default() }).redis.is_some()
@@ -162,8 +162,8 @@ fn removed_members_never_return_and_at_least_one_stays() {
         assert!((1..=scenario.hosts()).any(|id| !removed.contains(&id)), "{}", scenario.note);
         removals += removed.len();
     }
-    assert_coverage!((150..350).contains(&changing) && removals > 200, "{changing} {removals}");
-    assert_coverage!((30..90).contains(&lost_disks), "{lost_disks}");
+    assert_distribution!((150..350).contains(&changing) && removals > 200, "{changing} {removals}");
+    assert_distribution!((30..90).contains(&lost_disks), "{lost_disks}");
 }
 
 #[test]
@@ -261,6 +261,6 @@ fn numbered_writes_leave_the_rest_of_a_seed_unchanged() {
         plain.settings.sessions_max = scenario.settings.sessions_max;
         assert_eq!(scenario, plain);
     }
-    assert_coverage!((200..400).contains(&numbering), "{numbering}");
+    assert_distribution!((200..400).contains(&numbering), "{numbering}");
     assert_coverage!(with_few > 50 && all_of_them > 50, "{with_few} {all_of_them}");
 }

@@ -116,6 +116,7 @@ fn the_page_contains_operations_results_and_proofs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_long_history_is_reduced_to_the_neighborhood_of_the_violation() {
     let mut builder = Builder::new(Order::Sessions);
     let count = MAX_DRAWN + 50;

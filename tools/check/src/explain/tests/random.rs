@@ -6,7 +6,7 @@ use crate::explain::verify::{Check, Flaw, Txns};
 use crate::history::{History, OpId};
 use crate::level::{Level, OBJECT_LEVELS, TXN_LEVELS};
 use crate::verdict::{Sequence, Verdict, Witness};
-use quorate_testkit::{assert_coverage, seeds};
+use quorate_testkit::{assert_coverage, assert_distribution, seeds};
 use quorate_types::Rng;
 
 const SEEDS: u64 = 150;
@@ -96,7 +96,7 @@ fn replay_and_search_agree_on_objects() {
             held += u64::from(agree(&history, &format!("{text} (seed {seed})"), level, &confirm));
         }
     }
-    assert_coverage!((SEEDS / 4..SEEDS * 7 / 4).contains(&held), "{held} of {}", 2 * SEEDS);
+    assert_distribution!((SEEDS / 4..SEEDS * 7 / 4).contains(&held), "{held} of {}", 2 * SEEDS);
 }
 
 #[test]
@@ -275,7 +275,7 @@ fn session_guarantees_match_their_definitions() {
             kept[at] += u64::from(holds);
         }
     }
-    assert_coverage!(kept.iter().all(|kept| (SEEDS / 3..3 * SEEDS).contains(kept)), "{kept:?}");
+    assert_distribution!(kept.iter().all(|kept| (SEEDS / 3..3 * SEEDS).contains(kept)), "{kept:?}");
 }
 
 #[test]
