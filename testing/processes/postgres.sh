@@ -3,6 +3,8 @@
 #
 #     sh postgres.sh PORT [OPTIONS FOR POSTGRES]
 set -eu
+# The callers need the client on their own PATH.
+command -v psql >/dev/null || { echo "psql is not installed" >&2; exit 3; }
 PATH="$PATH:$(ls -d /usr/lib/postgresql/*/bin 2>/dev/null | sort -V | tail -n 1)"
 command -v pg_ctl >/dev/null || { echo "PostgreSQL is not installed" >&2; exit 3; }
 dir=$(mktemp -d)

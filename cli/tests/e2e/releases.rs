@@ -15,6 +15,10 @@ fn succeed(line: &str) -> String {
 
 #[test]
 fn the_data_and_the_backup_of_each_release_are_read() {
+    if ["tar", "gzip"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
+        return quorate_processes::skip("tar or gzip is not installed");
+    }
+
     let _turn = take_turn();
     for release in RELEASES {
         let dir = tempfile::tempdir().unwrap();
