@@ -39,7 +39,7 @@ const FAULTS: [(u32, Fault); 5] = [
 /// If it takes longer to place and approve an order, the cluster is overloaded, and new customers stay away. The faults
 /// of the services do not change that time.
 const CHECKOUT_TIME: Duration = Duration::from_millis(100);
-/// So many customers may always order at the same time.
+/// The lowest limit on concurrent customers.
 const CUSTOMERS_MIN: usize = 4;
 
 /// Take orders over several services, and lose none halfway
