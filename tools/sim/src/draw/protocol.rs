@@ -78,6 +78,7 @@ fn add_storm(rng: &mut Rng, options: &DrawOptions, scenario: &mut Scenario) {
     let election_ms = scenario.settings.election_max_ms;
     scenario.faulty_ms = scenario.faulty_ms.max(STORM_ELECTIONS * election_ms);
     for class in subset(rng, &classes, STORM_ALONE_ONE_OF) {
+        scenario.note += &format!("; a storm of {} faults", class.name());
         if class == FaultClass::Crash {
             // With slow syncs, many power failures lose data.
             let sync_max_us = &mut scenario.settings.disk.sync_max_us;
