@@ -15,6 +15,8 @@ const PROBE: Duration = Duration::from_millis(250);
 const FACTOR_MAX: u32 = 4;
 /// A failover also costs some requests, so a rate above this share counts as reached.
 const REACHED_SHARE: f64 = 0.9;
+/// A failover can lower the rate of two seconds in a row.
+const SLOW_SECONDS_MIN: u32 = 3;
 
 /// How many times longer work takes than on an idle machine, from 1 to 4.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,6 +58,27 @@ impl Slowdown {
     }
 }
 
+/// Watches the rate of a running demo, to say when its clients begin to slow down.
+#[derive(Default)]
+pub(crate) struct RateWatch {
+    slow_seconds: u32,
+    has_reported: bool,
+}
+
+impl RateWatch {
+    /// Takes the rate of the last second. Returns a line for the story of the demo, at most once.
+    pub(crate) fn on_second(&mut self, reached: f64, wanted: f64) -> Option<&'static str> {
+        let is_slow = reached < wanted * REACHED_SHARE;
+        self.slow_seconds = if is_slow { self.slow_seconds + 1 } else { 0 };
+        if self.slow_seconds < SLOW_SECONDS_MIN || self.has_reported {
+            return None;
+        }
+
+        self.has_reported = true;
+        Some("the cluster does not keep up on this machine, so the clients slow down")
+    }
+}
+
 /// A sentence that says that clients have slowed down. `None` if they have reached the `wanted` rate.
 pub(crate) fn lowered_rate(reached: f64, wanted: u32, unit: &str) -> Option<String> {
     if reached >= f64::from(wanted) * REACHED_SHARE {
@@ -72,7 +95,7 @@ pub(crate) fn lowered_rate(reached: f64, wanted: u32, unit: &str) -> Option<Stri
 
 #[cfg(test)]
 mod tests {
-    use super::{Slowdown, lowered_rate};
+    use super::{RateWatch, Slowdown, lowered_rate};
     use std::time::Duration;
 
     #[test]
@@ -80,6 +103,14 @@ mod tests {
         let factor = |cpu_ms| Slowdown::of(Duration::from_millis(300), Duration::from_millis(cpu_ms)).0;
         assert_eq!([300, 240, 150, 100, 10, 0].map(factor), [1, 1, 2, 3, 4, 4]);
         assert_eq!(Slowdown::NONE.notice("timeouts"), None);
+    }
+
+    #[test]
+    fn a_lasting_slowdown_is_reported_once() {
+        let mut watch = RateWatch::default();
+        let rates = [0.0, 50.0, 100.0, 50.0, 50.0, 50.0, 50.0];
+        let reported = rates.map(|rate| watch.on_second(rate, 100.0).is_some());
+        assert_eq!(reported, [false, false, false, false, false, true, false]);
     }
 
     #[test]

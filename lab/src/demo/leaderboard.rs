@@ -8,7 +8,7 @@ mod verdict;
 
 use crate::children::{Children, ChildrenConfig, Signal};
 use crate::node_log::{LOG_DIR, keep_logs};
-use crate::pace::{Slowdown, lowered_rate};
+use crate::pace::{RateWatch, Slowdown, lowered_rate};
 use clients::Game;
 use meter::{Meter, Second, Window};
 use players::{Share, gather};
@@ -182,11 +182,16 @@ impl Args {
         let mut ticks = tokio::time::interval(Duration::from_secs(1));
         ticks.tick().await;
         let mut killed = None;
+        let mut rate = RateWatch::default();
         while started.elapsed() < self.duration {
             ticks.tick().await;
             let window = game.meter.take();
             let second = Second::of(&window);
             eprintln!("{:>4} s  {second}", started.elapsed().as_secs());
+            if let Some(notice) = rate.on_second(second.updates as f64, self.rate.into()) {
+                eprintln!("        {notice}");
+            }
+
             played.all.add(&window);
             played.seconds.push(second);
             if !self.no_kill && killed.is_none() && started.elapsed() >= self.duration / 2 {

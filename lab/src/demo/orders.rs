@@ -10,7 +10,7 @@ mod verdict;
 use super::leaderboard;
 use crate::children::{Children, ChildrenConfig};
 use crate::node_log::{LOG_DIR, keep_logs};
-use crate::pace::{Slowdown, lowered_rate};
+use crate::pace::{RateWatch, Slowdown, lowered_rate};
 use quorate_command::args::duration;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, grouped, print_json};
@@ -165,6 +165,8 @@ impl Args {
         shop.set_bad_orders(self.bad_orders.unwrap_or_default());
         let mut placing = JoinSet::new();
         let mut count = 0;
+        let mut reported_count = 0;
+        let mut rate = RateWatch::default();
         let mut caused = Vec::new();
         let mut placed = Vec::new();
 
@@ -175,7 +177,15 @@ impl Args {
                     placing.spawn(shop.place(count));
                     count += 1;
                 },
-                _ = seconds.tick() => eprintln!("{:>4} s  {}", started.elapsed().as_secs(), shop.progress(count)),
+                _ = seconds.tick() => {
+                    eprintln!("{:>4} s  {}", started.elapsed().as_secs(), shop.progress(count));
+                    // The count of a second can miss the order that is due at its end.
+                    let reached = f64::from(count - reported_count + 1);
+                    if let Some(notice) = rate.on_second(reached, f64::from(self.per_minute) / 60.0) {
+                        eprintln!("        {notice}");
+                    }
+                    reported_count = count;
+                }
             }
             let percent = started.elapsed().as_millis() * 100 / self.duration.as_millis().max(1);
             while let Some((_, fault)) = faults.next_if(|(begins, _)| percent >= u128::from(*begins)) {
