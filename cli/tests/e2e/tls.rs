@@ -64,6 +64,11 @@ fn a_cluster_with_mutual_tls_serves_whom_it_knows() {
     assert!(put.status.success(), "{}", said(&put));
     let get = secured.quorate(good, &["kv", "get", "greeting"]);
     assert!(said(&get).contains("hello"), "{}", said(&get));
+    let redis = secured.quorate(good, &["redis", "incr", "visits"]);
+    assert_eq!(said(&redis), "1\n");
+    let without_certificate = secured
+        .quorate(&good[..2], &["redis", "incr", "visits", "--to", &secured.cluster[0].addresses.redis]);
+    assert_eq!(without_certificate.status.code(), Some(3), "{}", said(&without_certificate));
     let first = secured.cluster.endpoint(0);
     let status =
         run(&[&["status", "--endpoints", first], &good.iter().map(String::as_str).collect::<Vec<_>>()[..]]
