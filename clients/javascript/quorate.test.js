@@ -14,6 +14,7 @@ import { Client, Decimal, LockLost, once, parse, stringify } from "quorate";
 const ENDPOINTS = process.env.QUORATE_ENDPOINTS ?? "127.0.0.1:2379";
 const EXACT = { amount: new Decimal("12345678901234.5678"), serial: 2n ** 70n + 1n, text: 'é "1.5"', price: 0.1 };
 const APPROVAL = '[saga]\nname = "approval"\n[[step]]\nname = "approve"\nkind = "wait"\nsignal = true\n';
+const RESPONSES = JSON.parse(readFileSync(new URL("../../services/saga/participant/responses.json", import.meta.url)));
 const TEMPORARY = [401, 403, 408, 425, 429, 500, 502, 503, 504];
 
 test("numbers keep their values", () => {
@@ -32,19 +33,25 @@ class Database {
 
   async query(sql, [saga, step, operation, ...rest] = []) {
     const key = `${saga}/${step}/${operation}`;
-    if (sql === "BEGIN") this.saved = [new Map(this.rows), this.charges];
-    else if (sql === "ROLLBACK") [this.rows, this.charges] = this.saved;
+    const row = this.rows.get(key);
+    const change = (fields) => this.rows.set(key, { ...row, ...fields }) && { rowCount: 1 };
+    if (sql === "BEGIN") this.begun = [new Map(this.rows), this.charges];
+    else if (sql === "SAVEPOINT effect") this.savepoint = [new Map(this.rows), this.charges];
+    else if (sql === "ROLLBACK") [this.rows, this.charges] = this.begun;
+    else if (sql === "ROLLBACK TO SAVEPOINT effect") [this.rows, this.charges] = this.savepoint;
+    else if (sql.startsWith("SELECT")) return { rows: [row] };
+    else if (sql.includes("SET status = $4")) return change({ status: rest[0], response: rest[1] });
+    else if (sql.startsWith("UPDATE") && row.status !== null && row.status < 300) return change({ requested_by: "compensation" });
     else if (sql.startsWith("INSERT")) {
-      if (this.rows.has(key)) return { rowCount: 0 };
-      this.rows.set(key, { requested_by: rest[0] });
-      return { rowCount: 1 };
-    } else if (sql.startsWith("UPDATE")) this.rows.set(key, { ...this.rows.get(key), status: rest[0], response: rest[1] });
-    else if (sql.startsWith("DELETE")) this.rows.delete(key);
-    else if (sql.startsWith("SELECT")) return { rows: [this.rows.get(key)] };
+      const runsAgain = sql.includes("DO UPDATE") && row?.status === 202 && row.requested_by === rest[0];
+      if (!row || runsAgain) return change({ requested_by: rest[0], status: null });
+    }
+    return { rowCount: 0 };
   }
 }
 
-const headers = (operation) => ({ "Saga-Id": "s1", "Saga-Run": "r1", "saga-step": "charge", "saga-operation": operation });
+const headers = (operation, refusals = "") => (
+  { "Saga-Id": "s1", "Saga-Run": "r1", "saga-step": "charge", "saga-operation": operation, "Saga-Refusals": refusals });
 const charge = (db, status = 200, body = EXACT) => () => ++db.charges && { status, body };
 
 test("an operation of a saga has one effect", async () => {
@@ -61,14 +68,21 @@ test("an operation of a saga has one effect", async () => {
   await assert.rejects(once({ idleCount: 0 }, headers("action"), assert.fail), /not a pool/);
 });
 
-test("an operation saves only a final response", async () => {
-  const typed = { type: "out-of-stock" };
-  const cases = TEMPORARY.filter((status) => status !== 403).map((status) => [status, {}, 0, 200]);
-  cases.push([503, typed, 0, 200], [202, {}, 1, 200], [402, {}, 1, 402], [403, {}, 1, 403], [409, {}, 1, 409]);
-  for (const [status, body, charged, then] of cases) {
-    const db = new Database();
-    assert.deepEqual(await once(db, headers("action"), charge(db, status, body)), { status, body });
-    assert.deepEqual([db.charges, (await once(db, headers("action"), charge(db))).status], [charged, then], `${status}`);
+test("each response has the meaning that the coordinator gives it", async () => {
+  for (const { refusals, status, body, meaning } of RESPONSES.cases) {
+    const { keeps_changes, is_saved } = RESPONSES.meanings[meaning];
+    const [repeated, undone] = [new Database(), new Database()];
+    for (const db of [repeated, undone]) {
+      assert.deepEqual(await once(db, headers("action", refusals), charge(db, status, body)), { status, body });
+      assert.equal(db.charges, Number(keeps_changes), `${status} ${meaning}`);
+    }
+
+    const again = await once(repeated, headers("action", refusals), charge(repeated));
+    assert.deepEqual(again, is_saved ? { status, body } : { status: 200, body: EXACT }, `${status} ${meaning}`);
+
+    await once(undone, headers("compensation"), () => undone.charges-- && { status: 200, body: {} });
+    assert.equal(undone.charges, 0, "a compensation undoes only what was kept");
+    assert.ok((await once(undone, headers("action", refusals), assert.fail)).status >= 400);
   }
 });
 

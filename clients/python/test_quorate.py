@@ -19,13 +19,14 @@ from quorate import AsyncClient, Client, LockLost, QuorateError, dumps, loads, o
 
 ENDPOINTS = os.environ.get("QUORATE_ENDPOINTS", "127.0.0.1:2379")
 BARRIER = Path(__file__).parents[2] / "services" / "saga" / "participant" / "barrier.sql"
+RESPONSES = json.loads(BARRIER.with_name("responses.json").read_text())
 EXACT = {"amount": Decimal("12345678901234.5678"), "serial": 2**70 + 1, "text": 'é "1.5"'}
 APPROVAL = '[saga]\nname = "approval"\n[[step]]\nname = "approve"\nkind = "wait"\nsignal = true\n'
 TEMPORARY = (401, 403, 408, 425, 429, 500, 502, 503, 504)
 
 
-def headers(operation="action", saga="s1", run="r1"):
-    return {"Saga-Id": saga, "Saga-Run": run, "saga-step": "charge", "Saga-Operation": operation}
+def headers(operation="action", saga="s1", run="r1", refusals=""):
+    return {"Saga-Id": saga, "Saga-Run": run, "saga-step": "charge", "Saga-Operation": operation, "Saga-Refusals": refusals}
 
 
 class Json(unittest.TestCase):
@@ -75,15 +76,28 @@ class Once(unittest.TestCase):
         self.assertEqual(self.charges(), 0)
         self.assertEqual(self.operate(self.charge)[0], 200)
 
-    def test_only_a_final_response_is_saved(self):
-        typed = {"type": "out-of-stock"}
-        cases = [(status, {}, 0, 200) for status in TEMPORARY if status != 403]
-        cases += [(503, typed, 0, 200), (202, {}, 1, 200), (402, {}, 1, 402), (403, {}, 1, 403), (409, {}, 1, 409)]
-        for status, body, charged, then in cases:
-            for operation in "action", "compensation":
-                which, before = (operation, f"{status} {body}"), self.charges()
-                self.assertEqual(self.operate(lambda: self.charge(status, body), *which), (status, body))
-                self.assertEqual((self.charges() - before, self.operate(self.charge, *which)[0]), (charged, then), which)
+    def test_each_response_has_the_meaning_that_the_coordinator_gives_it(self):
+        for number, case in enumerate(RESPONSES["cases"]):
+            meaning = RESPONSES["meanings"][case["meaning"]]
+            response = case["status"], case["body"]
+            action = "action", f"s{number}", "r1", case["refusals"]
+
+            before = self.charges()
+            self.assertEqual(self.operate(lambda: self.charge(*response), *action), response)
+            self.assertEqual(self.charges() - before, meaning["keeps_changes"], case)
+            self.assertEqual(self.operate(self.charge, *action), response if meaning["is_saved"] else (200, EXACT), case)
+
+    def test_a_compensation_undoes_only_what_was_kept(self):
+        for number, case in enumerate(RESPONSES["cases"]):
+            action = "action", f"s{number}", "r1", case["refusals"]
+            self.operate(lambda: self.charge(case["status"], case["body"]), *action)
+
+            before = self.charges()
+            self.operate(lambda: self.charge(409), "compensation", f"s{number}")
+            for _ in range(2):
+                self.assertEqual(self.operate(self.charge, "compensation", f"s{number}")[0], 200)
+            self.assertEqual(self.charges() - before, RESPONSES["meanings"][case["meaning"]]["keeps_changes"], case)
+            self.assertGreaterEqual(self.operate(self.fail, *action)[0], 400, case)
 
     def test_an_effect_can_be_asynchronous(self):
         async def charge():

@@ -179,9 +179,10 @@ export interface Connection {
  * Carries out an operation of a saga once, and returns its status and its body.
  *
  * A request can arrive twice, and an action even after its compensation. So this inserts a row into the table
- * `saga_operation` in the transaction of the effect. `effect` must use the same connection, and not commit. If it throws
- * or returns a temporary failure, such as 503, everything is rolled back, and the saga repeats the request. After 202, its
- * changes are committed, and it runs again.
+ * `saga_operation` in the transaction of the effect. `effect` must use the same connection, and not commit.
+ *
+ * Only a 2xx response keeps the changes of `effect`. A success is saved for all repetitions, and so is a response that the
+ * definition lists in `refusals`. After 202, an exception or any other response, `effect` runs again.
  */
 export function once(
   db: Connection,

@@ -3,7 +3,12 @@
 import { parse, stringify } from "./json.js";
 
 const ROW = "WHERE saga = $1 AND step = $2 AND operation = $3";
-const CLAIM = "INSERT INTO saga_operation (saga, step, operation, requested_by) VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING";
+const INSERT = "INSERT INTO saga_operation (saga, step, operation, requested_by) VALUES ($1, $2, $3, $4) ON CONFLICT";
+// An operation that has responded with 202 runs again, unless it was undone since.
+const CLAIM = `${INSERT} (saga, step, operation) DO UPDATE SET status = NULL
+  WHERE saga_operation.status = 202 AND saga_operation.requested_by = excluded.requested_by`;
+const BAR_UNSEEN = `${INSERT} DO NOTHING`;
+const BAR_DONE = `UPDATE saga_operation SET requested_by = 'compensation' ${ROW} AND status < 300`;
 
 export async function once(db, headers, effect) {
   // A pool sends each statement over any of its connections, so there would be no transaction.
@@ -13,9 +18,11 @@ export async function once(db, headers, effect) {
   if (!saga || !run || !step || !["action", "compensation"].includes(operation)) {
     return { status: 400, body: { detail: "a request of a saga needs the headers Saga-Id, Saga-Run, Saga-Step and Saga-Operation" } };
   }
+
+  const refusals = find("saga-refusals")?.match(/\S+/g) ?? [];
   await db.query("BEGIN");
   try {
-    const { status, body, commits } = await operate(db, `${saga}/${run}`, step, operation, effect);
+    const { status, body, commits } = await operate(db, [`${saga}/${run}`, step, operation], refusals, effect);
     await db.query(commits ? "COMMIT" : "ROLLBACK");
     return { status, body };
   } catch (error) {
@@ -25,27 +32,36 @@ export async function once(db, headers, effect) {
   }
 }
 
-async function operate(db, saga, step, operation, effect) {
-  const row = [saga, step, operation];
-  const claim = async (claimed) => (await db.query(CLAIM, [saga, step, claimed, operation])).rowCount === 1;
-  // The action may never have arrived. From now on, it can have no effect.
-  const hadNoEffect = operation === "compensation" && await claim("action");
-  if (!await claim(operation)) {
-    const [saved] = (await db.query(`SELECT requested_by, status, response FROM saga_operation ${ROW}`, row)).rows;
-    if (saved.requested_by !== operation) return { status: 410, body: { detail: "this step was undone before" } };
-    if (saved.status === null) throw new Error(`the row of ${saga}/${step} in saga_operation has no response: an effect must not commit`);
-    return { status: saved.status, body: parse(saved.response) };
-  }
-  const { status, body } = hadNoEffect ? { status: 200, body: {} } : await effect();
+async function operate(db, row, refusals, effect) {
+  const [saga, step, operation] = row;
+  const hasWork = operation === "action" || await barAction(db, saga, step);
+  if ((await db.query(CLAIM, [...row, operation])).rowCount !== 1) return saved(db, row);
+
+  await db.query("SAVEPOINT effect");
+  const { status, body } = hasWork ? await effect() : { status: 200, body: {} };
   if (!Number.isInteger(status)) throw new TypeError("an effect must return { status, body }");
-  const [response, commits] = [stringify(body), !isTemporary(status)];
-  if (status === 202) await db.query(`DELETE FROM saga_operation ${ROW}`, row);
-  else if (commits) await db.query(`UPDATE saga_operation SET status = $4, response = $5 ${ROW}`, [...row, status, response]);
+  const response = stringify(body);
+
+  const isRefusal = status >= 400 && status < 500 && (refusals.includes(`${status}`) || refusals.includes(body?.type));
+  // Nothing undoes a refused step. Its row stays, so that a late copy of the request is refused, too.
+  if (isRefusal) await db.query("ROLLBACK TO SAVEPOINT effect");
+
+  const commits = isRefusal || (status >= 200 && status < 300);
+  if (commits) await db.query(`UPDATE saga_operation SET status = $4, response = $5 ${ROW}`, [...row, status, response]);
   // The first request gets the same types as the later ones.
   return { status, body: parse(response), commits };
 }
 
-/** Whether a response is a failure that the next attempt may not have. 403 and 409 can be refusals. */
-function isTemporary(status) {
-  return [401, 408, 425, 429].includes(status) || status >= 500;
+/** Keeps an action from having any further effect. Returns whether it has had one. */
+async function barAction(db, saga, step) {
+  await db.query(BAR_UNSEEN, [saga, step, "action", "compensation"]);
+  return (await db.query(BAR_DONE, [saga, step, "action"])).rowCount === 1;
+}
+
+async function saved(db, row) {
+  const [saga, step, operation] = row;
+  const [found] = (await db.query(`SELECT requested_by, status, response FROM saga_operation ${ROW}`, row)).rows;
+  if (found.requested_by !== operation) return { status: 410, body: { detail: "this step was undone before" } };
+  if (found.status === null) throw new Error(`the row of ${saga}/${step} in saga_operation has no response: an effect must not commit`);
+  return { status: found.status, body: parse(found.response) };
 }

@@ -12,7 +12,12 @@ from ._runtime import complete
 
 NAMES = ("saga-id", "saga-run", "saga-step", "saga-operation")
 ROW = "WHERE saga = ? AND step = ? AND operation = ?"
-CLAIM = "INSERT INTO saga_operation (saga, step, operation, requested_by) VALUES (?, ?, ?, ?) ON CONFLICT DO NOTHING"
+INSERT = "INSERT INTO saga_operation (saga, step, operation, requested_by) VALUES (?, ?, ?, ?) ON CONFLICT"
+# An operation that has responded with 202 runs again, unless it was undone since.
+CLAIM = f"""{INSERT} (saga, step, operation) DO UPDATE SET status = NULL
+    WHERE saga_operation.status = 202 AND saga_operation.requested_by = excluded.requested_by"""
+BAR_UNSEEN = f"{INSERT} DO NOTHING"
+BAR_DONE = f"UPDATE saga_operation SET requested_by = 'compensation' {ROW} AND status < 300"
 
 
 class Headers(Protocol):
@@ -24,8 +29,10 @@ def once(connection: Any, paramstyle: str, headers: Headers, effect: Callable[[]
 
     A request can arrive twice, and an action even after its compensation. So this inserts a row into the table
     `saga_operation` in the transaction of the effect. `effect` returns a status and a body. It must use the same
-    connection, and not commit. If it raises an exception or returns a temporary failure, such as 503, everything is
-    rolled back, and the saga repeats the request. After 202, its changes are committed, and it runs again.
+    connection, and not commit.
+
+    Only a 2xx response keeps the changes of `effect`. A success is saved for all repetitions, and so is a response
+    that the definition lists in `refusals`. After 202, an exception or any other response, `effect` runs again.
 
     No other request may use the connection at the same time. `paramstyle` is that of the database module, such as
     `sqlite3.paramstyle`.
@@ -45,10 +52,12 @@ async def once_async(
     saga, run, step, operation = (found.get(name) for name in NAMES)
     if not saga or not run or not step or operation not in ("action", "compensation"):
         return 400, {"detail": "a request of a saga needs the headers Saga-Id, Saga-Run, Saga-Step and Saga-Operation"}
+
+    refusals = found.get("saga-refusals", "").split()
     transaction = _Transaction(connection, paramstyle)
     await transaction.begin()
     try:
-        status, body, commits = await _operate(transaction, f"{saga}/{run}", step, operation, effect)
+        status, body, commits = await _operate(transaction, (f"{saga}/{run}", step, operation), refusals, effect)
         await transaction.end("commit" if commits else "rollback")
         return status, body
     except BaseException:
@@ -58,33 +67,53 @@ async def once_async(
 
 
 async def _operate(
-    transaction: _Transaction, saga: str, step: str, operation: str, effect: Callable[[], Awaitable[tuple[int, Any]]]
+    transaction: _Transaction,
+    row: tuple[str, str, str],
+    refusals: list[str],
+    effect: Callable[[], Awaitable[tuple[int, Any]]],
 ) -> tuple[int, Any, bool]:
     """Returns the status, the body, and whether to commit."""
-    row = saga, step, operation
-    # The action may never have arrived. From now on, it can have no effect.
-    had_no_effect = operation == "compensation" and await transaction.run(CLAIM, saga, step, "action", operation) == 1
+    saga, step, operation = row
+    has_work = operation == "action" or await _bar_action(transaction, saga, step)
     if await transaction.run(CLAIM, *row, operation) != 1:
-        select = f"SELECT requested_by, status, response FROM saga_operation {ROW}"
-        requested_by, status, response = await transaction.row(select, *row)
-        if requested_by != operation:
-            return 410, {"detail": "this step was undone before"}, False
-        if status is None:
-            raise RuntimeError(f"the row of {saga}/{step} in saga_operation has no response: an effect must not commit")
-        return status, loads(response), False
-    status, body = (200, {}) if had_no_effect else await effect()
-    response, commits = dumps(body), not _is_temporary(status)
-    if status == 202:
-        await transaction.run(f"DELETE FROM saga_operation {ROW}", *row)
-    elif commits:
+        return *await _saved(transaction, row), False
+
+    await transaction.run("SAVEPOINT effect")
+    status, body = await effect() if has_work else (200, {})
+    response = dumps(body)
+
+    is_refusal = _is_refusal(status, body, refusals)
+    if is_refusal:
+        # Nothing undoes a refused step. Its row stays, so that a late copy of the request is refused, too.
+        await transaction.run("ROLLBACK TO SAVEPOINT effect")
+
+    commits = is_refusal or 200 <= status < 300
+    if commits:
         await transaction.run(f"UPDATE saga_operation SET status = ?, response = ? {ROW}", int(status), response, *row)
     # The first request gets the same types as the later ones.
     return status, loads(response), commits
 
 
-def _is_temporary(status: int) -> bool:
-    """Whether a response is a failure that the next attempt may not have. 403 and 409 can be refusals."""
-    return status in (401, 408, 425, 429) or status >= 500
+async def _bar_action(transaction: _Transaction, saga: str, step: str) -> bool:
+    """Keeps an action from having any further effect. Returns whether it has had one."""
+    await transaction.run(BAR_UNSEEN, saga, step, "action", "compensation")
+    return await transaction.run(BAR_DONE, saga, step, "action") == 1
+
+
+async def _saved(transaction: _Transaction, row: tuple[str, str, str]) -> tuple[int, Any]:
+    saga, step, operation = row
+    select = f"SELECT requested_by, status, response FROM saga_operation {ROW}"
+    requested_by, status, response = await transaction.row(select, *row)
+    if requested_by != operation:
+        return 410, {"detail": "this step was undone before"}
+    if status is None:
+        raise RuntimeError(f"the row of {saga}/{step} in saga_operation has no response: an effect must not commit")
+    return status, loads(response)
+
+
+def _is_refusal(status: int, body: Any, refusals: list[str]) -> bool:
+    problem = body.get("type") if isinstance(body, Mapping) else None
+    return 400 <= status < 500 and (str(int(status)) in refusals or problem in refusals)
 
 
 async def _result(value: Any) -> Any:

@@ -43,6 +43,6 @@ pub use fingerprint::fingerprint;
 pub use keys::{Attempt, Begun, Completed, KEY_LEN_MAX_BYTES, Keys, Times};
 pub use layer::{IdempotencyLayer, Idempotent, Problem, key_of, optional_key_of};
 pub use leases::{LEASE_KEYS_MAX, Leases};
-pub use operation::Operation;
+pub use operation::{Operation, is_refusal};
 pub use quorate_record_store::RecordStoreError;
 pub use response::{Response, is_kept};

@@ -9,21 +9,23 @@ use tokio_postgres::{Client, Transaction};
 /// How long a retry waits for an earlier attempt that is still running.
 const WAIT: &str = "SET LOCAL lock_timeout = '5s'";
 
-/// What becomes of an attempt.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// What becomes of an attempt. A statement saves the response from `$1`; its other parameters identify the row.
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Ending {
-    /// The response is final. This statement saves it from `$1`; the other parameters identify the row.
-    Save(&'static str),
-    /// The changes count, but the next request is carried out again. This statement deletes the row.
-    Forget(&'static str),
-    /// The response is a temporary failure.
+    /// The changes count, and this statement saves the response.
+    Save(String),
+    /// The changes since the savepoint `effect` are rolled back, and this statement saves the response.
+    Refuse(String),
+    /// Nothing is kept, so the next request is carried out again.
     RollBack,
 }
+
+type Decide = Box<dyn Fn(&Response) -> Ending + Send + Sync>;
 
 /// The right to carry out a request. Make all changes in its transaction. If it is dropped, nothing has happened.
 pub struct Attempt<'a> {
     transaction: Transaction<'a>,
-    ending: fn(&Response) -> Ending,
+    ending: Decide,
     row: Vec<String>,
 }
 
@@ -35,7 +37,7 @@ impl<'a> Attempt<'a> {
         Ok(transaction)
     }
 
-    pub(crate) fn new(transaction: Transaction<'a>, ending: fn(&Response) -> Ending, row: &[&str]) -> Self {
+    pub(crate) fn new(transaction: Transaction<'a>, ending: Decide, row: &[&str]) -> Self {
         Attempt { transaction, ending, row: row.iter().map(ToString::to_string).collect() }
     }
 
@@ -45,19 +47,24 @@ impl<'a> Attempt<'a> {
     }
 
     /// Commits all changes, with the response. A temporary failure, such as status 503, rolls them back instead, and
-    /// the next attempt starts from scratch.
+    /// the next attempt starts from scratch. A step of a saga keeps its changes only with a 2xx response.
     ///
     /// # Errors
     /// After [`DatabaseError::Unavailable`], nobody knows whether the changes were committed. The client should repeat
     /// the request, and gets the response if they were. After other errors, nothing has changed.
     pub async fn complete(self, response: &Response) -> Result<(), DatabaseError> {
-        let (statement, saved) = match (self.ending)(response) {
-            Ending::Save(save) => (save, Some(serde_json::to_string(response).expect("it is plain data"))),
-            Ending::Forget(delete) => (delete, None),
+        let statement = match (self.ending)(response) {
+            Ending::Save(save) => save,
+            Ending::Refuse(save) => {
+                self.transaction.batch_execute("ROLLBACK TO SAVEPOINT effect").await?;
+                save
+            }
             Ending::RollBack => return Ok(self.transaction.rollback().await?),
         };
-        let parameters: Vec<&str> = saved.iter().chain(&self.row).map(String::as_str).collect();
-        execute(&self.transaction, statement, &parameters).await?;
+
+        let saved = serde_json::to_string(response).expect("it is plain data");
+        let parameters: Vec<&str> = std::iter::once(&saved).chain(&self.row).map(String::as_str).collect();
+        execute(&self.transaction, &statement, &parameters).await?;
         Ok(self.transaction.commit().await?)
     }
 }

@@ -14,7 +14,7 @@ const SELECT: &str = "SELECT fingerprint, response FROM idempotency_key WHERE sc
 const SAVE: &str = "UPDATE idempotency_key SET response = $1 WHERE scope = $2 AND key = $3";
 
 fn ending(response: &Response) -> Ending {
-    if is_kept(response.status) { Ending::Save(SAVE) } else { Ending::RollBack }
+    if is_kept(response.status) { Ending::Save(SAVE.to_owned()) } else { Ending::RollBack }
 }
 
 /// Decides what to do with a request that has an idempotency key. `scope` separates callers that must not see each
@@ -30,7 +30,7 @@ pub async fn begin<'a>(
 ) -> Result<Begun<Attempt<'a>>, DatabaseError> {
     let transaction = Attempt::open(client).await?;
     match execute(&transaction, INSERT, &[scope, key, fingerprint]).await {
-        Ok(1) => return Ok(Begun::Run(Attempt::new(transaction, ending, &[scope, key]))),
+        Ok(1) => return Ok(Begun::Run(Attempt::new(transaction, Box::new(ending), &[scope, key]))),
         Ok(_) => (),
         Err(error) => return in_progress(error),
     }

@@ -95,14 +95,15 @@ async fn a_step_that_comes_after_its_compensation_has_no_effect() {
     client.batch_execute(OPERATIONS_SQL).await.unwrap();
     let mut check = async |saga: &str, operation, expect: Option<u16>| {
         // All are runs with the same id.
-        let status = match begin_operation(&mut client, "order", saga, "reserve", operation).await.unwrap() {
-            Begun::Run(attempt) => {
-                attempt.complete(&Response::text(201, "{}")).await.unwrap();
-                None
-            }
-            Begun::Repeated(response) => Some(response.status),
-            Begun::InProgress | Begun::Mismatch => panic!("{saga}: nobody else works on it"),
-        };
+        let status =
+            match begin_operation(&mut client, "order", saga, "reserve", operation, "").await.unwrap() {
+                Begun::Run(attempt) => {
+                    attempt.complete(&Response::text(201, "{}")).await.unwrap();
+                    None
+                }
+                Begun::Repeated(response) => Some(response.status),
+                Begun::InProgress | Begun::Mismatch => panic!("{saga}: nobody else works on it"),
+            };
         assert_eq!(status, expect, "{saga}: {operation:?}");
     };
     check("usual", Operation::Action, None).await;
@@ -115,46 +116,56 @@ async fn a_step_that_comes_after_its_compensation_has_no_effect() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_final_response_is_saved() {
+async fn a_key_saves_only_a_final_response() {
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    drop(service::Service::open(database.parse().unwrap()).await.unwrap());
+    let mut client = open(&database).await;
+
+    let temporary = [401, 403, 408, 425, 429, 500, 502, 503, 504].map(|status| (status, false));
+    for (status, is_kept) in temporary.into_iter().chain([200, 202, 402, 409].map(|status| (status, true))) {
+        let key = status.to_string();
+        let before = balance(&client).await;
+        let attempt = right(begin(&mut client, "shop", &key, "f").await);
+        charge(&attempt).await;
+        attempt.complete(&Response::text(status, "{}")).await.unwrap();
+
+        let is_committed = balance(&client).await < before;
+        let is_saved = !matches!(begin(&mut client, "shop", &key, "f").await.unwrap(), Begun::Run(_));
+        assert_eq!([is_committed, is_saved], [is_kept; 2], "{status}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_response_to_a_step_has_the_meaning_that_the_coordinator_gives_it() {
     let Some(database) = quorate_processes::postgres_database() else { return };
     drop(service::Service::open(database.parse().unwrap()).await.unwrap());
     let mut client = open(&database).await;
     client.batch_execute(OPERATIONS_SQL).await.unwrap();
-    // Whether the changes are committed, and whether the response is saved: for a key, and for a step of a saga.
-    let kept = (true, true);
-    let pending = (true, false);
-    let undone = (false, false);
-    let temporary = [401, 408, 425, 429, 500, 502, 503, 504].map(|status| (status, "{}", [undone; 2]));
-    let others = [
-        (200, "{}", [kept, kept]),
-        (402, "{}", [kept, kept]),
-        (202, "{}", [kept, pending]),
-        (409, "{}", [kept, kept]),
-        (403, "{}", [undone, kept]),
-        (503, r#"{"type": "down"}"#, [undone, undone]),
-    ];
-    for (status, body, expected) in temporary.into_iter().chain(others) {
-        let name = format!("{status} {body}");
-        for (is_step, expect) in [false, true].into_iter().zip(expected) {
-            let before = balance(&client).await;
-            let attempt = right(begin_either(&mut client, is_step, &name).await);
-            charge(&attempt).await;
-            attempt.complete(&Response::text(status, body)).await.unwrap();
-            let is_committed = balance(&client).await < before;
-            let is_saved = !matches!(begin_either(&mut client, is_step, &name).await.unwrap(), Begun::Run(_));
-            assert_eq!((is_committed, is_saved), expect, "{name}, as a step: {is_step}");
-        }
-    }
-}
 
-async fn begin_either<'a>(
-    client: &'a mut Client,
-    is_step: bool,
-    name: &str,
-) -> Result<Begun<Attempt<'a>>, DatabaseError> {
-    match is_step {
-        true => begin_operation(client, name, "1", "charge", Operation::Action).await,
-        false => begin(client, "shop", name, "f").await,
+    let table: serde_json::Value =
+        serde_json::from_str(include_str!("../../saga/participant/responses.json")).unwrap();
+    for (number, case) in table["cases"].as_array().unwrap().iter().enumerate() {
+        let meaning = &table["meanings"][case["meaning"].as_str().unwrap()];
+        let refusals = case["refusals"].as_str().unwrap();
+        let response = Response::text(case["status"].as_u64().unwrap() as u16, case["body"].to_string());
+        let run = number.to_string();
+
+        let before = balance(&client).await;
+        let attempt = right(begin_operation(&mut client, "o", &run, "a", Operation::Action, refusals).await);
+        charge(&attempt).await;
+        attempt.complete(&response).await.unwrap();
+        assert_eq!(balance(&client).await < before, meaning["keeps_changes"], "{case}");
+
+        let mut runs =
+            async |operation| match begin_operation(&mut client, "o", &run, "a", operation, "").await {
+                Ok(Begun::Run(attempt)) if operation == Operation::Compensation => {
+                    attempt.complete(&Response::text(200, "{}")).await.is_ok()
+                }
+                begun => matches!(begun.unwrap(), Begun::Run(_)),
+            };
+        assert_eq!(!runs(Operation::Action).await, meaning["is_saved"], "{case}");
+        assert_eq!(runs(Operation::Compensation).await, meaning["keeps_changes"], "{case}");
+        assert!(!runs(Operation::Action).await, "{case}");
     }
 }
 

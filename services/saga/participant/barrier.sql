@@ -1,5 +1,5 @@
 -- A row for each operation of a saga that this service has handled. Insert it in the same transaction as the effect of
--- the operation; `shop.py` shows how. Works with PostgreSQL, MySQL 8, MariaDB and SQLite.
+-- the operation; `once` in the client packages does that. Works with PostgreSQL and SQLite.
 CREATE TABLE saga_operation (
     saga varchar(192) NOT NULL,         -- Saga-Id/Saga-Run, because an id can be used again
     step varchar(64) NOT NULL,

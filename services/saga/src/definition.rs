@@ -211,6 +211,8 @@ pub enum StepProblem {
         "`refusals` are only possible up to the pivot: from there on, every step is called until it succeeds"
     )]
     RefusalAfterPivot,
+    #[error("`refusals` are HTTP statuses or types in printable ASCII without spaces, up to 4 KiB in all")]
+    Refusal,
     #[error("{0:?} is not a URL with a fixed host, such as http://inventory:8080/reservations")]
     Url(String),
     #[error(
@@ -430,6 +432,11 @@ impl Definition {
         if !step.refusals.is_empty() && (position > pivot || step.kind == Kind::Retriable) {
             return Err(StepProblem::RefusalAfterPivot);
         }
+        // A header lists them, with spaces between them.
+        let is_word = |refusal: &String| !refusal.is_empty() && !refusal.contains(' ');
+        if !step.refusals.iter().all(is_word) || !template::fits_header(&step.refusals.join(" ")) {
+            return Err(StepProblem::Refusal);
+        }
         self.check_wait(position)?;
         if step.timeout_ms == 0 || step.timeout_ms > TIMEOUT_MAX_MS {
             return Err(StepProblem::Timeout);
@@ -541,6 +548,7 @@ mod tests {
         let refuses = "kind = \"retriable\"\nrefusals = [\"409\"]";
         check(&[("a", refuses)], Some(StepProblem::RefusalAfterPivot));
         check(&[("a", "kind = \"pivot\"\nrefusals = [\"402\"]")], None);
+        check(&[("a", "kind = 'pivot'\nrefusals = ['sold out']")], Some(StepProblem::Refusal));
         check(&[("a", "kind = \"pivot\"\ntimeout_ms = 0")], Some(StepProblem::Timeout));
     }
 

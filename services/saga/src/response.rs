@@ -11,6 +11,7 @@
 
 use crate::json::Json;
 use crate::sizes::{is_longer, shortened};
+use quorate_idempotency::is_refusal;
 use quorate_resilience::Outcome;
 use quorate_types::bug;
 use std::time::Duration;
@@ -107,6 +108,8 @@ pub(crate) fn meaning(
             return unknown(why, None, false, false);
         }
     };
+
+    let is_refused = is_refusal(status, body.get("type").and_then(Json::as_str), refusals);
     match status {
         202 => unknown("not done yet (HTTP status 202)".to_owned(), retry_after, false, false),
         200..=299 if is_longer(&body, result_len_max_bytes) => {
@@ -114,15 +117,10 @@ pub(crate) fn meaning(
             unknown(why, None, false, true)
         }
         200..=299 => ResponseKind::Done(body),
-        400..=499 if is_refusal(status, &body, refusals) => ResponseKind::Refused(describe(status, &body)),
+        _ if is_refused => ResponseKind::Refused(describe(status, &body)),
         408 | 409 | 425 | 429 | 500..=599 => unknown(describe(status, &body), retry_after, false, false),
         _ => unknown(describe(status, &body), retry_after, false, true),
     }
-}
-
-fn is_refusal(status: u16, body: &Json, refusals: &[String]) -> bool {
-    let problem = body.get("type").and_then(Json::as_str);
-    refusals.iter().any(|refusal| *refusal == status.to_string() || Some(refusal.as_str()) == problem)
 }
 
 fn describe(status: u16, body: &Json) -> String {
@@ -141,30 +139,31 @@ mod tests {
     use super::{CallResult, ResponseKind, meaning};
     use crate::json::{Json, json};
 
+    fn meaning_of(status: u16, body: Json, refusals: &str) -> &'static str {
+        let refusals: Vec<String> = refusals.split_whitespace().map(str::to_owned).collect();
+        match meaning(CallResult::Response { status, retry_after: None, body }, &refusals, 99) {
+            ResponseKind::Done(_) => "done",
+            ResponseKind::Refused(_) => "refused",
+            ResponseKind::Unknown(unknown) if unknown.is_bug => "bug",
+            ResponseKind::Unknown(unknown) if unknown.why.starts_with("not done yet") => "pending",
+            ResponseKind::Unknown(_) => "unknown",
+        }
+    }
+
     #[test]
-    fn responses_have_one_meaning_each() {
-        let refusals = ["402".to_owned(), "out-of-stock".to_owned()];
-        let check = |status: u16, body: Json, expect: &str| {
-            let response = CallResult::Response { status, retry_after: None, body };
-            let found = match meaning(response, &refusals, 99) {
-                ResponseKind::Done(_) => "done",
-                ResponseKind::Refused(_) => "refused",
-                ResponseKind::Unknown(unknown) if unknown.is_bug => "bug",
-                ResponseKind::Unknown(_) => "unknown",
-            };
-            assert_eq!(found, expect, "{status}");
-        };
-        check(200, json!(1), "done");
-        check(202, Json::Null, "unknown");
-        check(200, json!("x".repeat(98)), "bug");
-        check(204, Json::Null, "done");
-        check(301, Json::Null, "bug");
-        check(402, Json::Null, "refused");
-        check(404, Json::Null, "bug");
-        check(409, json!({"type": "out-of-stock"}), "refused");
-        check(409, json!({"type": "in-progress"}), "unknown");
-        check(429, Json::Null, "unknown");
-        check(503, json!({"type": "out-of-stock"}), "unknown");
+    fn responses_have_the_meaning_that_the_client_packages_give_them() {
+        let table: serde_json::Value =
+            serde_json::from_str(include_str!("../participant/responses.json")).unwrap();
+        for case in table["cases"].as_array().unwrap() {
+            let status = case["status"].as_u64().unwrap() as u16;
+            let found = meaning_of(status, case["body"].clone().into(), case["refusals"].as_str().unwrap());
+            assert_eq!(found, case["meaning"], "{case}");
+        }
+    }
+
+    #[test]
+    fn a_result_that_is_too_long_does_not_count() {
+        assert_eq!(meaning_of(200, json!("x".repeat(98)), ""), "bug");
     }
 
     #[test]

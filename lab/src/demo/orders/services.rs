@@ -178,8 +178,9 @@ async fn respond(state: &ServiceState, request: Request<Incoming>) -> io::Result
         }
         None => state.books.hold().on_request(state.role, order, operation),
         Some(database) => {
-            let (response, is_repeated) =
-                database.on_request(state.role, order, header("saga-run"), operation).await;
+            let (response, is_repeated) = database
+                .on_request(state.role, order, header("saga-run"), operation, header("saga-refusals"))
+                .await;
             let mut books = state.books.hold();
             books.requests += 1;
             books.repeated += u64::from(is_repeated);

@@ -532,6 +532,7 @@ impl ActiveSaga {
             (None, _) => Some(self.saga.input.clone()),
         };
         let run = self.saga.run();
+        let refusals = self.saga.refusals(&definition, at, operation).to_vec();
         let record = &mut self.saga.steps[at];
         let attempts = match operation {
             Operation::Action => &mut record.attempts,
@@ -547,6 +548,7 @@ impl ActiveSaga {
             number,
             step: step.name.clone(),
             operation,
+            refusals,
             idempotency_key,
             attempt: *attempts,
             epoch: self.saga.epoch,

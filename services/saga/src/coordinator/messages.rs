@@ -250,6 +250,8 @@ pub struct ServiceCall {
     pub number: u64,
     pub step: String,
     pub operation: Operation,
+    /// The responses by which the service may refuse it. The service must repeat such a response, and no other failure.
+    pub refusals: Vec<String>,
     /// The same for all attempts, so that the service can recognize them.
     pub idempotency_key: String,
     /// From 1 on.

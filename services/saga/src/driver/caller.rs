@@ -120,7 +120,9 @@ fn headers(call: &ServiceCall, credentials: &Credentials) -> Result<Vec<(String,
         .headers
         .iter()
         .map(|(name, parts)| Ok((name.clone(), parts.iter().map(part).collect::<Result<_, String>>()?)));
-    own.map(|(name, value)| Ok((name.to_owned(), value))).into_iter().chain(declared).collect()
+    let refusals = (!call.refusals.is_empty()).then(|| ("saga-refusals", call.refusals.join(" ")));
+    let own = own.into_iter().chain(refusals).map(|(name, value)| Ok((name.to_owned(), value)));
+    own.chain(declared).collect()
 }
 
 fn request(call: &ServiceCall, headers: Vec<(String, String)>) -> http::Result<Request<Bytes>> {

@@ -53,9 +53,10 @@ impl Database {
         order: &str,
         run: &str,
         operation: &str,
+        refusals: &str,
     ) -> ((u16, Value), bool) {
         let operation = if operation == "action" { Operation::Action } else { Operation::Compensation };
-        let handled = self.handle(role, order, run, operation).await;
+        let handled = self.handle(role, order, run, operation, refusals).await;
         handled.unwrap_or_else(|error| ((503, json!({ "title": error.to_string() })), false))
     }
 
@@ -65,9 +66,10 @@ impl Database {
         order: &str,
         run: &str,
         operation: Operation,
+        refusals: &str,
     ) -> Result<((u16, Value), bool), DatabaseError> {
         let mut client = in_time(TIMEOUT, self.pool.client()).await?;
-        let attempt = match begin_operation(&mut client, order, run, "step", operation).await? {
+        let attempt = match begin_operation(&mut client, order, run, "step", operation, refusals).await? {
             Begun::Run(attempt) => attempt,
             Begun::Repeated(response) => {
                 let body = serde_json::from_str(&response.body).unwrap_or_default();
