@@ -12,15 +12,17 @@ use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::counted;
 use quorate_driver::restore_notifications;
-use quorate_kv::{Command, Envelope, Kv, MergeStep};
+use quorate_kv::{Command, Envelope, Kv, MergeStep, View};
 use quorate_node::declaration::{DEFAULT_GROUP, Data, Declarations, Keyspace};
 use quorate_table::MemoryTables;
 use quorate_types::codec::Codec;
-use quorate_types::{RowHash, StateHash};
+use quorate_types::{Bytes, LeaseId, RowHash, StateHash};
 use serde_json::json;
 use std::collections::BTreeMap;
 
 const LEFT_BEHIND: &str = "the settings of the nodes, jobs, and deleted keyspaces";
+/// The keys of the services that keep records under leases. No client holds such a lease.
+const RETAINED: [&str; 3] = ["sagas/", "idempotency/", "idempotency-commands/"];
 
 /// Create the data directory of one node of a new cluster, with all users and keyspaces
 #[derive(clap::Args, Debug)]
@@ -38,7 +40,7 @@ pub(crate) struct Args {
     /// Continue despite gaps and lost objects. Such a keyspace gets its last intact moment, or starts empty
     #[arg(long)]
     allow_incomplete: bool,
-    /// Restore leases and their keys, too. Locks that were released since then get their old holders back
+    /// Restore the leases of clients and their keys, too. Locks that were released since then get their old holders back
     #[arg(long)]
     keep_leases: bool,
     /// The cluster to restore, if copies of one have written to this path. The error lists them
@@ -180,9 +182,25 @@ fn source_of(archive: &Archive<'_>, name: &str, content: Content) -> Result<Sour
     Ok(Source::Keys(Backup::open(&path, false).map_err(failed)?.emptying(quorate_saga::STORE)))
 }
 
-/// Their holders may have released their locks since, and later holders have had higher fencing tokens.
+/// Whether a lease only says how long records are kept, such as idempotency keys and ended sagas.
+fn is_retention(view: &View, lease: LeaseId) -> Result<bool, Failure> {
+    let keys = view.lease_keys(lease, usize::MAX).map_err(failed)?;
+    let is_record = |key: &Bytes| RETAINED.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
+    Ok(!keys.is_empty() && keys.iter().all(is_record))
+}
+
+/// Ends the leases that stand for ownership. Their holders may have released their locks since, and later holders have
+/// had higher fencing tokens.
 fn revoke_leases(kv: &mut Kv, report: &mut Report) -> Result<(), Failure> {
-    let leases = kv.view().leases();
+    let before = kv.view();
+    let mut leases = Vec::new();
+    for lease in before.leases() {
+        if !is_retention(&before, lease)? {
+            leases.push(lease);
+        }
+    }
+    let retained = before.lease_count() - leases.len();
+
     // Neither a running import nor a read-only keyspace may refuse that.
     let end =
         Command::Merge { job: kv.view().merge_state().map_err(failed)?.job, step: Box::new(MergeStep::End) };
@@ -191,8 +209,9 @@ fn revoke_leases(kv: &mut Kv, report: &mut Report) -> Result<(), Failure> {
         let envelope = Envelope { catalog_version: Some(u64::MAX), ..Envelope::by_node(command) };
         kv.apply(index.next(), term, Some(&envelope)).map_err(failed)?;
     }
+
     let view = kv.commit().map_err(failed)?.view;
-    if view.lease_count() > 0 {
+    if view.lease_count() > retained {
         return Err(Failure::new("a lease of the backup cannot be revoked: use --keep-leases"));
     }
     report.skipped = report.loaded - view.key_count();
