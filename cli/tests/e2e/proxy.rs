@@ -79,7 +79,7 @@ fn store() -> Cluster {
         r#"kv put limits/shop-api {"descriptors":[{"key":"user","rate_limit":{"unit":"day","requests_per_unit":2}}]}"#,
         "role add edge",
         "role grant edge readwrite --prefix limits/shop-api/",
-        "role grant edge readwrite --prefix idempotency/",
+        "role grant edge readwrite --prefix idempotency/gateway/",
         "user add edge:secret --role edge",
     ] {
         cluster.run(line);

@@ -23,7 +23,7 @@ const CLIENTS_MAX: usize = 20;
 /// The memory for building a list. Keys are in it twice, and can be six times as long in JSON.
 const LIST_LEN_BYTES: u64 = 24 * queue::LISTED_LEN_MAX_BYTES as u64;
 /// Idempotency keys have leases with keys of the same form. They are not locks.
-const NO_LOCKS: &[u8] = b"idempotency/";
+const NO_LOCKS: [&[u8]; 2] = [b"idempotency/", b"idempotency-commands/"];
 
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
@@ -93,7 +93,8 @@ fn list(home: &Home) -> Response {
             clients: holder.iter().chain(clients).take(CLIENTS_MAX).map(client).collect(),
         }
     };
-    let locks = queues.iter().filter(|(name, _)| !name.starts_with(NO_LOCKS) && may_read(name));
+    let is_lock = |name: &[u8]| !NO_LOCKS.iter().any(|prefix| name.starts_with(prefix));
+    let locks = queues.iter().filter(|(name, _)| is_lock(name) && may_read(name));
     let locks = locks.take(LOCKS_MAX).map(lock).collect();
     json_response(StatusCode::OK, &LockList { locks })
 }

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 /// The longest key, and the longest scope.
 pub const KEY_LEN_MAX_BYTES: usize = 255;
-/// The keys of the records start with this, unless [`Keys::with_prefix`] changes it.
-const PREFIX: &str = "idempotency/keys/";
+/// All keys start with this, unless [`Keys::with_prefix`] changes it.
+const RECORDS: &str = "idempotency/";
 /// The shortest timeout of an attempt. A few leases serve all keys, so each longer time is twice the one before, up to
 /// 64 minutes.
 const ATTEMPT_MIN: Duration = Duration::from_secs(30);
@@ -119,7 +119,7 @@ struct Record {
 }
 
 fn record_key(prefix: &str, scope: &str, key: &str) -> String {
-    format!("{prefix}{}/{key}", escaped(scope))
+    format!("{prefix}keys/{}/{key}", escaped(scope))
 }
 
 /// Without slashes: otherwise, one caller could choose its scope and key so that they name the record of another one.
@@ -138,7 +138,7 @@ impl Keys {
         let commits = Group::new(record_store.clone());
         let periods = std::array::from_fn(|place| Periods::new(ATTEMPT_MIN * (1 << place)));
         let retention = std::array::from_fn(|place| Leases::new(RETENTION_MIN * (1 << place)));
-        Keys { record_store, commits, prefix: PREFIX, times: Times::default(), periods, retention }
+        Keys { record_store, commits, prefix: RECORDS, times: Times::default(), periods, retention }
     }
 
     /// Changes the times for [`Keys::begin`].
@@ -151,10 +151,16 @@ impl Keys {
         Keys { times, ..self }
     }
 
-    /// Keeps the records under another prefix, so that other permissions apply to them.
+    /// Keeps the records and the periods under another prefix, so that other permissions apply to them.
     #[must_use]
     pub fn with_prefix(self, prefix: &'static str) -> Keys {
         Keys { prefix, ..self }
+    }
+
+    /// What the keys of all records in a scope start with, and no others. A permission for it is enough to use the scope.
+    #[must_use]
+    pub fn prefix_of(&self, scope: &str) -> String {
+        record_key(self.prefix, scope, "")
     }
 
     fn retention(&self, time: Duration) -> &Leases {
@@ -236,7 +242,7 @@ impl Keys {
         let record_key = record_key(self.prefix, scope, key);
         let periods = &self.periods[place(ATTEMPT_MIN, times.attempt).min(ATTEMPTS - 1)];
         let retention = self.retention(times.retention).take(&*self.record_store).await?;
-        let period = periods.take(&*self.record_store).await?;
+        let period = periods.take(&*self.record_store, self.prefix).await?;
         let record = Record {
             fingerprint: fingerprint.to_owned(),
             attempt,
@@ -357,7 +363,7 @@ impl Record {
 /// Ends the period of an attempt.
 #[cfg(test)]
 pub(crate) fn expire(record_store: &quorate_record_store::MemoryRecordStore, scope: &str, key: &str) {
-    let Some(entry) = record_store.entry(&record_key(PREFIX, scope, key)) else { return };
+    let Some(entry) = record_store.entry(&record_key(RECORDS, scope, key)) else { return };
     let period = read(&entry).expect("a record").period;
     record_store.lease_of(&period).into_iter().for_each(|lease| record_store.expire(lease));
 }
@@ -444,7 +450,7 @@ mod tests {
         let record_store = Arc::new(MemoryRecordStore::default());
         let keys = Keys::new(record_store.clone());
         let week = Times { retention: Duration::from_secs(7 * 86_400), ..Times::default() };
-        let lease = |key: &str| record_store.lease_of(&super::record_key(super::PREFIX, "shop", key));
+        let lease = |key: &str| record_store.lease_of(&super::record_key(super::RECORDS, "shop", key));
         let Ok(Begun::Run(attempt)) = keys.begin_with(week, "shop", "k", "f").await else {
             panic!("it is new")
         };

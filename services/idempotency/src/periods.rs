@@ -21,17 +21,21 @@ impl Periods {
         Periods { leases: Leases::new(lifetime), current: Mutex::const_new(None) }
     }
 
-    /// The condition that the period of a new attempt has not ended.
+    /// The condition that the period of a new attempt has not ended. Its key starts with `prefix`.
     ///
     /// # Errors
     /// If the record store does not respond.
-    pub(crate) async fn take(&self, record_store: &dyn RecordStore) -> Result<Condition, RecordStoreError> {
+    pub(crate) async fn take(
+        &self,
+        record_store: &dyn RecordStore,
+        prefix: &str,
+    ) -> Result<Condition, RecordStoreError> {
         let mut current = self.current.lock().await;
         let lease = self.leases.take(record_store).await?;
         if let Some((_, condition)) = current.as_ref().filter(|(known, _)| *known == lease) {
             return Ok(condition.clone());
         }
-        let key = format!("idempotency/periods/{lease:x}");
+        let key = format!("{prefix}periods/{lease:x}");
         let write = Write::Put { key: key.clone(), value: Bytes::new(), lease: Some(lease) };
         let Committed::At(revision) =
             record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await?

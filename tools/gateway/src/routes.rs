@@ -54,7 +54,8 @@ impl Route {
                 let value = parts.headers.get(&header).map(HeaderValue::as_bytes).unwrap_or_default();
                 String::from_utf8_lossy(value).into_owned()
             };
-            let layer = IdempotencyLayer::new(Keys::new(Arc::new(store)), caller);
+            let layer =
+                IdempotencyLayer::new(Keys::new(Arc::new(store)).with_prefix(crate::store::RECORDS), caller);
             let has_tokens = config.caller.eq_ignore_ascii_case("authorization");
             Arc::new(if has_tokens { layer.with_changing_callers() } else { layer })
         });

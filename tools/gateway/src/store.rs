@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 /// Longer than any healthy cluster needs. Clients wait for it.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// The keys of gateways start with this. So their user needs no permission for the idempotency keys of services.
+pub(crate) const RECORDS: &str = "idempotency/gateway/";
 /// The state of a limit, for clients.
 pub(crate) const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
 /// Stands for a header that the request does not have, so that leaving it out evades no limit.

@@ -24,9 +24,8 @@ use quorate_saga::driver::{Client, Right, api as sagas};
 
 /// Paths of sagas, idempotency keys and rate limits start with these.
 pub(super) const PREFIXES: [&str; 3] = [sagas::PATH, idempotency::PREFIX, limits::PREFIX];
-/// The keys of their records start with these.
+/// The keys of the records of sagas start with this.
 const SAGA_KEYS: &str = "sagas/";
-const IDEMPOTENCY_KEYS: &str = "idempotency/";
 
 /// Checks that the client may access the keys that start with `keys`.
 #[expect(clippy::result_large_err, reason = "an error is the response for the client")]
@@ -98,12 +97,15 @@ pub(super) async fn idempotency_key(
 ) -> Result<Page, Page> {
     let (parts, body) = request.into_parts();
     let home = Home::enter(caller, &parts).await?;
-    permit(&home, &parts.method, IDEMPOTENCY_KEYS)?;
+    // A wider permission would let the user read and delete the records of others, through the etcd API.
+    let records = home.served.idempotency.prefix_of(&route.arguments.text("scope"));
+    permit(&home, &parts.method, &records)?;
+
     let request = whole(&home, parts, body, idempotency::BODY_LEN_MAX_BYTES).await?;
     if request.method() == Method::POST {
         home.check_space(request.body().len())?;
     }
-    let may_read = permit(&home, &Method::GET, IDEMPOTENCY_KEYS).is_ok();
+    let may_read = permit(&home, &Method::GET, &records).is_ok();
     Ok(Page(idempotency::respond(&home.served.idempotency, &route, &request, may_read).await))
 }
 

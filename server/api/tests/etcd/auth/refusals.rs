@@ -116,6 +116,20 @@ async fn a_user_without_rights_cannot_tell_which_limits_exist() {
 }
 
 #[tokio::test]
+async fn a_service_needs_only_the_keys_of_its_own_scope() {
+    let guarded = Guarded::start().await;
+    let own = grant("ab", Type::Readwrite, "idempotency/keys/blog/", "idempotency/keys/blog0");
+    guarded.auth().await.role_grant_permission(by(&guarded.root, own)).await.unwrap();
+
+    let ann = format!("Authorization: {}\r\nIdempotency-Key: k\r\n", guarded.ann);
+    for (scope, expect) in [("blog", 200), ("shop", 403), ("blog2", 403), ("blog%2Fx", 403)] {
+        let line = format!("POST /v1/idempotency/{scope}");
+        assert_eq!(http(&guarded.front, &line, &ann, r#"{"fingerprint": "f"}"#).await.0, expect, "{scope}");
+    }
+    guarded.close().await;
+}
+
+#[tokio::test]
 async fn a_user_who_may_only_write_gets_no_content_of_a_record() {
     let guarded = Guarded::start().await;
     for (key, end) in [("sagas/", "sagas0"), ("idempotency/", "idempotency0")] {

@@ -120,8 +120,8 @@ async fn a_request_whose_response_is_lost_does_not_run_again() {
     let waiting = r#"["BLPOP", "a", 0]"#;
     let _socket = begin_waiting(&guarded, waiting).await;
     // This happens when a node dies, and its lease expires.
-    let key = "idempotency/periods/".into();
-    let range_end = "idempotency/periods0".into();
+    let key = "idempotency-commands/periods/".into();
+    let range_end = "idempotency-commands/periods0".into();
     let expire = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
     guarded.kv().await.delete_range(by(&guarded.root, expire)).await.unwrap();
     for _ in 0..2 {
