@@ -13,6 +13,7 @@ pub use faulty::FaultyRecordStore;
 use quorate_types::{BoxFuture, Bytes, Lock};
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::ops::Bound;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -153,7 +154,9 @@ impl MemoryRecordStore {
     #[must_use]
     pub fn entries(&self, prefix: &str, after: &str, limit: usize) -> Vec<Entry> {
         let state = self.state.hold();
-        let found = state.entries.iter().filter(|(key, _)| key.starts_with(prefix) && key.as_str() > after);
+        let first = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
+        let later = state.entries.range::<str, _>((first, Bound::Unbounded));
+        let found = later.take_while(|(key, _)| key.starts_with(prefix));
         let entry = |(key, (value, revision, _)): (&String, &(Bytes, i64, Option<i64>))| Entry {
             key: key.clone(),
             value: value.clone(),

@@ -9,5 +9,6 @@ quorate_types::bugs! {
     OTHER_DRIVER_IGNORED, "other-driver-ignored", "Steps that another driver may have called count as not called.";
     KEY_PER_ATTEMPT, "key-per-attempt", "Each attempt of a step has an idempotency key of its own.";
     RETRY_IS_FIRST_ATTEMPT, "retry-is-first-attempt", "Each retry of a saga counts for the breaker of all sagas.";
+    STORED_AS_UNREACHED, "stored-as-unreached", "A saga that waits in the store forgets that its service may have got a call.";
     LOCK_IGNORED, "lock-ignored", "A saga starts although another one holds its lock.";
 }

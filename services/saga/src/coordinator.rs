@@ -2,9 +2,10 @@
 //! unknown.
 //!
 //! Every saga has one thing in progress at a time: a change that is being saved, a call, or a pause. All changes that
-//! become ready during a commit are saved together by the next one. A saga that waits for a time or a signal is only in
-//! the store.
+//! become ready during a commit are saved together by the next one. A saga that waits for a time, a signal or a
+//! later attempt is only in the store. So is one whose service has a long queue.
 
+mod backlog;
 mod focus;
 mod live;
 mod memory;
@@ -21,14 +22,16 @@ mod waits;
 
 use crate::definition::Definition;
 use crate::json::Json;
-use crate::keys::{ended_key, is_valid_id, lock_key, running_key};
+use crate::keys::{DRIVEN, STUCK, ended_key, is_valid_id, lock_key, running_key};
 use crate::record::{Driver, Origin, Saga, Status};
 use crate::response::{CallResult, ResponseKind, Unknown};
 use crate::signal::NoSignal;
 use crate::step::Operation;
+use backlog::Backlog;
 use focus::CurrentSaga;
 use live::{ActiveSaga, Phase, unix_ms};
 use memory::Memory;
+use quorate_resilience::Outcome;
 use quorate_types::{Rng, Time, bug};
 use saves::Saves;
 use services::{Caller, Services, Turn};
@@ -37,8 +40,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use versions::Versions;
 
+pub(crate) use backlog::Room;
 pub(crate) use focus::SagaRecorder;
-pub use memory::SAGAS_MAX;
 pub use messages::{Effect, Input, Order, Refusal, ServiceCall};
 pub use versions::StoredDefinition;
 
@@ -46,10 +49,13 @@ pub use versions::StoredDefinition;
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// A saga is late if a call is overdue for this long.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(8);
-/// A node takes no further sagas from the store while it drives this many. The rest of its capacity is for clients.
-const TAKEN_MAX: usize = SAGAS_MAX / 4 * 3;
-/// Nor while this many changes wait for a commit. Other nodes would take the same sagas meanwhile.
+/// A shorter pause before a retry is spent in memory. In the store, it would cost two commits and take longer.
+const STORED_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// A node takes no further sagas from the store while this many changes wait for a commit. Other nodes would take the
+/// same sagas meanwhile.
 const QUEUED_MAX: usize = 128;
+/// It refuses starts while this many changes wait for a commit, such as when the store is unavailable.
+pub(crate) const UNSAVED_MAX: usize = 10_000;
 
 /// The pure state machine that drives the sagas of one node.
 pub struct Coordinator {
@@ -63,6 +69,7 @@ pub struct Coordinator {
     memory: Memory,
     saves: Saves,
     services: Services,
+    backlog: Backlog,
     /// The leases for the records of ended sagas.
     retention: BTreeMap<Duration, i64>,
     last_call: u64,
@@ -84,6 +91,7 @@ impl Coordinator {
             memory: Memory::default(),
             saves: Saves::default(),
             services: Services::new(seed),
+            backlog: Backlog::default(),
             retention: BTreeMap::new(),
             last_call: 0,
             rng: Rng::new(seed),
@@ -107,23 +115,18 @@ impl Coordinator {
         self.sagas.is_empty()
     }
 
-    /// How many sagas it drives, and how many of them need an operator.
+    /// How many sagas it drives, and how many of them need an operator although the index does not say so.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
-        let is_stuck = |live: &&ActiveSaga| live.saga.needs_operator.is_some();
-        (self.sagas.len(), self.sagas.values().filter(is_stuck).count())
+        let is_unlisted =
+            |live: &&ActiveSaga| live.saga.needs_operator.is_some() && !live.is_listed_below(STUCK);
+        (self.sagas.len(), self.sagas.values().filter(is_unlisted).count())
     }
 
     /// How many sagas are late, but need no operator yet. Must be called regularly, because it measures their delays.
     pub fn count_late(&mut self, now: Time) -> usize {
         let unaided = self.sagas.values_mut().filter(|live| live.saga.needs_operator.is_none());
         unaided.map(|live| live.overdue_for(now)).filter(|overdue| *overdue >= LATE_AFTER).count()
-    }
-
-    /// A saga that this node drives, with the attempts that its record of this revision lacks.
-    pub(crate) fn driven(&self, id: &str, revision: i64) -> Option<&Saga> {
-        let live = self.sagas.get(id)?;
-        (live.revision == revision && live.phase != Phase::Saving).then_some(&live.saga)
     }
 
     /// Whether it drives this saga.
@@ -133,7 +136,12 @@ impl Coordinator {
 
     /// Whether it should get a further [`Input::Orphan`].
     pub(crate) fn has_capacity(&self) -> bool {
-        self.sagas.len() < TAKEN_MAX && self.saves.queued() < QUEUED_MAX
+        self.saves.queued() < QUEUED_MAX
+    }
+
+    /// How many of them it should get from each queue.
+    pub(crate) fn room(&self, now: Time) -> Room {
+        self.backlog.room(now, self.sagas.values().map(ActiveSaga::queue))
     }
 
     /// How long the records of ended sagas are kept, for all definitions.
@@ -175,7 +183,6 @@ impl Coordinator {
                 out.extend(refusal.map(|refusal| Effect::Saved { request, id, refusal: Some(refusal) }));
             }
             Input::Orphan { saga, revision } => self.on_orphan(now, saga, revision, out),
-            Input::Driven { ids } => self.on_driven(&ids, out),
             Input::Responded { saga, call, response } => {
                 let host = self.services.end(now, call, Some(&response));
                 self.on_response(now, &saga, call, response, out);
@@ -226,13 +233,14 @@ impl Coordinator {
             None => Refusal::UnknownDefinition,
             _ if !is_valid_id(&id) => Refusal::InvalidId,
             _ if self.sagas.contains_key(&id) => Refusal::Exists,
+            _ if self.saves.queued() >= UNSAVED_MAX => Refusal::Overloaded,
             Some(stored) => {
                 let mut saga =
                     Saga::new(id.clone(), &stored.definition, stored.version, input, self.driver(now));
                 saga.store.clone_from(&self.store);
                 let begun = ActiveSaga::begin(saga.with_origin(origin), stored, request);
-                match begun.and_then(|live| self.memory.add(live, &mut self.sagas, true)) {
-                    Ok(()) => return self.save(now, &id, out),
+                match begun.and_then(|live| self.memory.admit(&live, &self.sagas, true).map(|()| live)) {
+                    Ok(live) => return self.drive(now, live, out),
                     Err(refusal) => refusal,
                 }
             }
@@ -275,10 +283,10 @@ impl Coordinator {
             _ => {}
         }
         let own = self.sagas.get(&saga.id).filter(|live| live.knows_all && live.revision == revision);
-        let mut may_have_arrived = true;
-        let listed = saga.index_entry();
+        let mut is_unreached = false;
+        let listed = saga.index_entries();
         if let Some(live) = own {
-            may_have_arrived = live.may_have_arrived || live.is_called() || !live.siblings.is_empty();
+            is_unreached = live.is_unreached() && !live.is_called();
             // This node may be further along than the record says.
             saga = live.saga.clone();
             saga.plan_later_steps();
@@ -286,9 +294,10 @@ impl Coordinator {
             // Soon, a call fails or the saga ends, and its record is exact again.
             return Err(Refusal::Busy);
         }
-        let id = saga.id.clone();
+
         let mut live =
-            ActiveSaga { may_have_arrived, listed, ..self.take(now, saga, revision, definition, false) };
+            ActiveSaga { listed, was_queued: false, ..self.take(now, saga, revision, definition, false) };
+        live.may_have_arrived &= !is_unreached;
         if let Some(newest) =
             self.definitions.newest(&live.saga.definition).filter(|_| *order == Order::Upgrade)
         {
@@ -296,9 +305,21 @@ impl Coordinator {
         }
         live.on_order(order, now)?;
         live.requests.push(request);
-        self.memory.add(live, &mut self.sagas, order.has_values())?;
-        self.save(now, &id, out);
+
+        match self.memory.admit(&live, &self.sagas, order.has_values()) {
+            // A backlog must not keep an order out. The saga returns to the store with its change.
+            Err(Refusal::Overloaded) => live.is_postponed = true,
+            admitted => admitted?,
+        }
+        self.drive(now, live, out);
         Ok(())
+    }
+
+    /// Saves a new or changed saga, and continues it then.
+    fn drive(&mut self, now: Time, live: ActiveSaga, out: &mut Vec<Effect>) {
+        let id = live.saga.id.clone();
+        self.sagas.insert(id.clone(), live);
+        self.save(now, &id, out);
     }
 
     /// Makes this node the driver of a stored saga. `is_lost`: it has a driver that no longer works on it.
@@ -318,30 +339,23 @@ impl Coordinator {
             let reason = live.saga.on_restored(&self.store);
             live.saga.add_note(unix_ms(now), reason.clone());
             live.saga.park(reason);
+            live.may_have_arrived = true;
         }
         live
     }
 
-    /// Takes a saga, unless it is unknown how to continue it, or there are too many. Then the index still lists it.
+    /// Takes a saga, unless it is unknown how to continue it, or there is no memory for it. Then the index still lists it.
     fn on_orphan(&mut self, now: Time, saga: Saga, revision: i64, out: &mut Vec<Effect>) {
         let Some(definition) = self.definitions.of(&saga) else { return };
         if saga.has_ended() || self.sagas.contains_key(&saga.id) {
             return;
         }
         self.focus.set(&saga.id);
-        let id = saga.id.clone();
         let is_lost = saga.waiting.is_none();
         let live = self.take(now, saga, revision, definition, is_lost);
-        if self.memory.add(live, &mut self.sagas, false).is_ok() {
-            self.save(now, &id, out);
+        if self.memory.admit(&live, &self.sagas, false).is_ok() {
+            self.drive(now, live, out);
         }
-    }
-
-    /// An operator may have moved a saga to another node. While its calls fail, this node has no other way to notice.
-    fn on_driven(&mut self, ids: &BTreeSet<String>, out: &mut Vec<Effect>) {
-        let may_be_lost = |(id, live): &(&String, &ActiveSaga)| live.is_stuck() && !ids.contains(*id);
-        let lost: Vec<String> = self.sagas.iter().filter(may_be_lost).map(|(id, _)| id.clone()).collect();
-        lost.into_iter().for_each(|id| self.load(id, out));
     }
 
     fn on_response(&mut self, now: Time, id: &str, call: u64, response: CallResult, out: &mut Vec<Effect>) {
@@ -350,6 +364,11 @@ impl Coordinator {
         if live.phase != Phase::Calling(call) {
             return live.siblings.on_response(call, response);
         }
+
+        if !self.backlog.is_empty() && response.outcome() == Outcome::Succeeded {
+            live.call_queues().iter().for_each(|queues| self.backlog.on_success(queues));
+        }
+
         let (at, operation) = live.saga.next(&live.definition).expect("a saga that has ended calls nobody");
         if live.on_accepted(at, operation, &response, now) {
             return self.save(now, id, out);
@@ -375,9 +394,16 @@ impl Coordinator {
         let Some(live) = self.sagas.get_mut(id) else { return };
         self.focus.on(&live.saga);
         let is_changed = live.on_failure(unknown, now);
-        live.not_before = now + live.pause(unknown, &mut self.rng);
+
+        let pause = live.pause(unknown, &mut self.rng);
+        live.not_before = now + pause;
         live.saga.next_attempt_at_ms = Some(unix_ms(live.not_before));
-        if is_changed {
+        live.is_postponed = unknown.is_blocked || pause >= STORED_PAUSE_MIN;
+        if unknown.is_blocked {
+            self.backlog.on_blocked(live.queue(), now + unknown.retry_after.unwrap_or_default());
+        }
+
+        if is_changed || live.is_postponed {
             return self.save(now, id, out);
         }
         self.proceed(now, id, out);
@@ -387,7 +413,7 @@ impl Coordinator {
         for id in self.saves.end() {
             let Some(live) = self.sagas.get_mut(&id) else { continue };
             live.revision = revision;
-            live.listed = live.saga.index_entry();
+            live.listed = live.saga.index_entries();
             live.definition_exists = None;
             live.respond(None, out);
             if live.saga.has_ended() {
@@ -511,8 +537,7 @@ impl Coordinator {
         let Some(live) = self.sagas.get_mut(id) else { return };
         self.focus.on(&live.saga);
         if live.saga.paused {
-            live.phase = Phase::Paused;
-            return;
+            return self.release(id, out);
         }
         if now >= live.refused_until && live.deadline().is_some_and(|deadline| deadline <= now) {
             live.abandon("the deadline has passed", now);
@@ -523,7 +548,8 @@ impl Coordinator {
             self.wake_ups.insert((until, id.to_owned()));
             return;
         }
-        if live.on_time(now) {
+        // After a refused commit, the stored record can still wait. It may say that its service was never reached.
+        if live.on_time(now) || !live.is_listed_below(DRIVEN) {
             return self.save(now, id, out);
         }
         if let Some((number, response)) = live.take_sibling() {
@@ -534,12 +560,17 @@ impl Coordinator {
         }
         self.last_call += 1;
         let number = self.last_call;
-        let caller = Caller { saga: id, number, url: live.url(), failed_at: live.failed_at };
+        let was_queued = live.was_queued;
+        let caller = Caller { saga: id, number, url: live.url(), failed_at: live.failed_at(), was_queued };
         match self.services.begin(now, &caller) {
             Turn::Now => self.call(now, id, number, out),
             Turn::Later => {
                 live.phase = Phase::Waiting(number);
                 self.wake_ups.extend(live.deadline().map(|deadline| (deadline, id.to_owned())));
+            }
+            Turn::Full => {
+                live.is_postponed = true;
+                self.save(now, id, out);
             }
             Turn::Blocked(unknown) => self.on_unknown(now, id, &unknown, out),
         }
@@ -560,7 +591,8 @@ impl Coordinator {
         for at in live.uncalled_siblings() {
             self.last_call += 1;
             let number = self.last_call;
-            let caller = Caller { saga: id, number, url: &live.definition.steps[at].call, failed_at: None };
+            let url = &live.definition.steps[at].call;
+            let caller = Caller { saga: id, number, url, failed_at: None, was_queued: false };
             if let Turn::Now = self.services.begin(now, &caller) {
                 match live.call_step(at, Operation::Action, number) {
                     Ok(call) => {

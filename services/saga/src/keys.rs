@@ -4,11 +4,14 @@
 //! sagas/definitions/order/00001   a definition: its name and version
 //! sagas/running/ID                a saga that has not ended
 //! sagas/driven/ID                 the epoch of its driver, unless it waits
-//! sagas/due/TIME/ID               empty; it waits until this Unix time in milliseconds
+//! sagas/due/order/TIME/ID         empty; it waits until this Unix time in milliseconds
+//! sagas/calls/order/CALL/TIME/ID  it waits for its call, from this time on; contains since when
+//! sagas/stuck/ID                  it needs an operator
 //! sagas/ended/ID                  one that has; deleted after a day
 //! sagas/locks/account/7           something that only one saga may change; contains its id
 //! sagas/choreographies/order      the events that should follow each other
 //! sagas/instances/order/7         the events about the order 7; deleted a month after the last one
+//! sagas/expected/order/TIME/7     empty; an event about the order 7 is late after this time
 //! sagas/drivers/n1                a node that drives sagas; deleted when it stops renewing its lease
 //! sagas/positions/URL/PARTITION   how far the replies in a topic or stream are read
 //! sagas/store                     the cluster and the keyspace in which the sagas ran; others pause them
@@ -21,6 +24,9 @@ pub const RUNNING: &str = "sagas/running/";
 pub const ENDED: &str = "sagas/ended/";
 pub const DRIVEN: &str = "sagas/driven/";
 pub const DUE: &str = "sagas/due/";
+pub const CALLS: &str = "sagas/calls/";
+pub const STUCK: &str = "sagas/stuck/";
+pub const EXPECTED: &str = "sagas/expected/";
 pub const POSITIONS: &str = "sagas/positions/";
 pub const DRIVERS: &str = "sagas/drivers/";
 pub const LOCKS: &str = "sagas/locks/";

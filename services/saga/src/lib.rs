@@ -38,7 +38,7 @@ mod timeline;
 mod world;
 
 pub use choreography::{Choreography, ChoreographyError, Instance, Missing, ObservedEvent};
-pub use coordinator::{Coordinator, Effect, Input, Order, Refusal, SAGAS_MAX, ServiceCall, StoredDefinition};
+pub use coordinator::{Coordinator, Effect, Input, Order, Refusal, ServiceCall, StoredDefinition};
 pub use definition::{Definition, DefinitionError, Kind, Method, Seconds, Step, StepProblem};
 pub use filter::{Filter, Group, Summary};
 pub use json::Json;

@@ -4,9 +4,11 @@
 //! service is called.
 
 mod driver;
+mod failures;
 mod signals;
 
 pub use driver::Driver;
+pub(crate) use failures::{Failures, Queued};
 
 use crate::definition::{Definition, INPUT, Kind};
 use crate::json::Json;
@@ -42,7 +44,10 @@ pub struct Saga {
     /// Why the current call is repeated: how its first attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeated_because: Option<String>,
-    /// When the current call is repeated, at the earliest. It is exact in the memory of the driver.
+    /// How often it has failed since then.
+    #[serde(default, skip_serializing_if = "Failures::is_empty")]
+    pub(crate) failures: Failures,
+    /// When the current call is repeated, at the earliest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_attempt_at_ms: Option<u64>,
     /// Why it makes no progress by itself, although it still tries.
@@ -67,6 +72,12 @@ pub struct Saga {
     /// It waits in the store, without a driver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Waiting>,
+    /// While it waits: its place in the queue of a call, if it waits for that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) queued: Option<Queued>,
+    /// While it waits: certainly no service has got a request for the current step, or for a later one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unreached: bool,
     /// The user who started it, if access control was enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<String>,
@@ -114,7 +125,7 @@ quorate_types::named! {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Waiting {
-    /// When it continues at the latest. Without it, only a signal or an operator continues it.
+    /// When it continues at the latest. Without it, it waits for a signal, an operator or its next call.
     pub until_ms: Option<u64>,
 }
 
@@ -181,6 +192,7 @@ impl Saga {
             status: Status::Running,
             reason: None,
             repeated_because: None,
+            failures: Failures::default(),
             next_attempt_at_ms: None,
             needs_operator: None,
             paused: false,
@@ -189,6 +201,8 @@ impl Saga {
             store: String::new(),
             was_restored: false,
             waiting: None,
+            queued: None,
+            is_unreached: false,
             user: None,
             traceparent: None,
             created_at_ms,
@@ -286,8 +300,18 @@ impl Saga {
     pub(crate) fn park(&mut self, why: String) {
         self.paused = true;
         self.parked = true;
-        self.waiting = None;
         self.needs_operator = Some(why);
+
+        // A restored record does not know what was called after the backup.
+        self.end_waiting();
+        self.waiting = Some(Waiting { until_ms: None });
+    }
+
+    /// It needs a driver from the next record on.
+    pub(crate) fn end_waiting(&mut self) {
+        self.waiting = None;
+        self.queued = None;
+        self.is_unreached = false;
     }
 
     /// Its record has come into this store by a restore or a copy. Returns the reason for parking it.
@@ -416,7 +440,10 @@ impl Saga {
     /// Whether its driver calls the steps that are ready without changing this record. After a failure or a change of
     /// drivers, each call has a record of its own, so that operators can interfere.
     pub(crate) fn runs_ahead(&self) -> bool {
-        self.may_be_ahead() && self.repeated_because.is_none() && self.drivers.len() == 1
+        self.may_be_ahead()
+            && self.waiting.is_none()
+            && self.repeated_because.is_none()
+            && self.drivers.len() == 1
     }
 
     pub(crate) fn is_ready(&self, at: usize) -> bool {
@@ -508,6 +535,7 @@ impl Saga {
     /// The next call starts from scratch.
     pub(crate) fn forget_failures(&mut self) {
         self.repeated_because = None;
+        self.failures = Failures::default();
         self.next_attempt_at_ms = None;
         self.needs_operator = None;
     }

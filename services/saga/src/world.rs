@@ -10,7 +10,9 @@ use crate::coordinator::{Coordinator, Effect, Input, Order, Refusal};
 use crate::definition::Definition;
 use crate::index::{Turns, Verdict, id_of};
 use crate::json::json;
-use crate::keys::{DRIVEN, DRIVERS, DUE, ENDED, LOCKS, RUNNING, driver_key, ended_key, running_key};
+use crate::keys::{
+    CALLS, DRIVEN, DRIVERS, DUE, ENDED, LOCKS, RUNNING, STUCK, driver_key, ended_key, running_key,
+};
 use crate::record::Origin;
 use crate::record::{Saga, Status};
 use crate::response::CallResult;
@@ -37,6 +39,8 @@ const DECLARED: u64 = 10_000;
 const PARALLEL: u64 = 20_000;
 /// From this seed on, each saga waits for a timer, and for a signal with the outcome of its payment.
 const WAITING: u64 = 30_000;
+/// From this seed on, the payment service is down for seconds, so that retries wait in the store.
+const OUTAGES: u64 = 40_000;
 const NODES: usize = 3;
 const SAGAS: usize = 6;
 const START: Time = Time::from_millis(1_000_000);
@@ -164,6 +168,7 @@ struct World {
     refuses: bool,
     is_parallel: bool,
     is_waiting: bool,
+    has_outages: bool,
     /// Sagas of which clients know that they were saved.
     acknowledged: BTreeSet<usize>,
 }
@@ -184,7 +189,8 @@ impl World {
             services: Services::default(),
             refuses: seed.is_multiple_of(4),
             is_parallel: (PARALLEL..WAITING).contains(&seed),
-            is_waiting: seed >= WAITING,
+            is_waiting: (WAITING..OUTAGES).contains(&seed),
+            has_outages: seed >= OUTAGES,
             acknowledged: BTreeSet::new(),
         };
         for node in 0..NODES {
@@ -343,11 +349,12 @@ impl World {
         let running = self.record_store.entries(RUNNING, "", usize::MAX);
         let expect: BTreeSet<_> = running
             .iter()
-            .filter_map(|entry| record(&entry.value).index_entry())
+            .flat_map(|entry| record(&entry.value).index_entries())
             .map(|entry| (entry.key, entry.value))
             .collect();
-        let entries =
-            [DRIVEN, DUE].into_iter().flat_map(|prefix| self.record_store.entries(prefix, "", usize::MAX));
+        let entries = [DRIVEN, DUE, CALLS, STUCK]
+            .into_iter()
+            .flat_map(|prefix| self.record_store.entries(prefix, "", usize::MAX));
         assert_eq!(
             entries.map(|entry| (entry.key, entry.value)).collect::<BTreeSet<_>>(),
             expect,
@@ -470,7 +477,10 @@ impl World {
 
     fn on_call(&mut self, node: usize, incarnation: u64, call: crate::coordinator::ServiceCall) {
         let respond = |response| Input::Responded { saga: call.saga.clone(), call: call.number, response };
-        if self.fails(6) {
+        // The service is up for one second of eight.
+        let is_down =
+            self.has_outages && call.step == "charge" && !(self.now.0 / 1_000_000_000).is_multiple_of(8);
+        if (is_down && self.now < HEALED) || self.fails(6) {
             let input = respond(CallResult::Unreached("refused".to_owned()));
             return self.after(1, Event::Input { node, incarnation, input });
         }
@@ -491,17 +501,13 @@ impl World {
 
     fn on_sweep(&mut self, node: usize, incarnation: u64) {
         self.after(500, Event::Sweep { node, incarnation });
-        let entries = [DRIVEN, DUE].map(|prefix| self.record_store.entries(prefix, "", usize::MAX)).concat();
+        let entries =
+            [DRIVEN, DUE, CALLS].map(|prefix| self.record_store.entries(prefix, "", usize::MAX)).concat();
         let drivers =
             self.record_store.entries(DRIVERS, "", usize::MAX).iter().map(|entry| entry.revision).collect();
         let own = self.record_store.entry(&driver_key(&node.to_string())).map_or(0, |entry| entry.revision);
         // The clocks differ, so turns overlap.
         let turns = Turns { own, drivers, now_ms: self.now.0 / 1_000_000 + 400 * node as u64 };
-        let ids = entries
-            .iter()
-            .filter(|entry| turns.verdict(entry) == Verdict::Own)
-            .map(|entry| id_of(entry).to_owned());
-        self.step(node, Input::Driven { ids: ids.collect() });
         for entry in
             entries.iter().filter(|entry| matches!(turns.verdict(entry), Verdict::Own | Verdict::Take))
         {
@@ -569,14 +575,16 @@ fn simulate(seed: u64) {
 
 #[test]
 fn every_saga_happens_completely_or_not_at_all() {
-    let others = [DECLARED, PARALLEL, WAITING].into_iter().flat_map(|first| first..first + scaled(SEEDS));
+    let others =
+        [DECLARED, PARALLEL, WAITING, OUTAGES].into_iter().flat_map(|first| first..first + scaled(SEEDS));
     seeds(SEEDS).chain(FOUND).chain(others).for_each(simulate);
 }
 
 #[test]
 fn every_injected_bug_is_found() {
-    // That bug only delays sagas. The tests in `coordinator/overload.rs` find it.
-    let harmful: Vec<_> =
-        bugs::ALL.iter().copied().filter(|bug| *bug != bugs::RETRY_IS_FIRST_ATTEMPT).collect();
+    // The first bug only delays sagas. The tests in `coordinator/overload.rs` find it.
+    let others = [bugs::RETRY_IS_FIRST_ATTEMPT, bugs::STORED_AS_UNREACHED];
+    let harmful: Vec<_> = bugs::ALL.iter().copied().filter(|bug| !others.contains(bug)).collect();
     assert_eq!(missed(&harmful, 10 * SEEDS, simulate), []);
+    assert_eq!(missed(&others[1..], 10 * SEEDS, |seed| simulate(OUTAGES + seed)), []);
 }

@@ -270,7 +270,7 @@ impl Args {
                 }
                 Ok(())
             }
-            Command::Show { id } => self.show(&api.get_from_driver(&path_of(id)).await?),
+            Command::Show { id } => self.show(&api.get(&path_of(id)).await?),
             Command::Cancel { target, reason } => {
                 self.operate(api, target, "cancel", [("reason", reason.as_str().into())].into()).await
             }

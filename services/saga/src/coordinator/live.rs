@@ -3,9 +3,10 @@
 use super::messages::check_input;
 use super::siblings::Siblings;
 use super::versions::StoredDefinition;
+use super::waits::UNIX_MAX_MS;
 use super::{Effect, Order, Refusal, ServiceCall};
 use crate::definition::{Definition, INPUT, Method, Step};
-use crate::index::IndexEntry;
+use crate::index::{IndexEntry, changes};
 use crate::json::Json;
 use crate::keys::{ended_key, idempotency_key, lock_key, running_key};
 use crate::record::{Saga, Status};
@@ -34,20 +35,18 @@ pub(super) struct ActiveSaga {
     pub(super) saga: Saga,
     /// The revision of the stored record; 0 if there is none yet.
     pub(super) revision: i64,
-    /// The entry of the stored record in the index.
-    pub(super) listed: Option<IndexEntry>,
+    /// The entries of the stored record in the index.
+    pub(super) listed: Vec<IndexEntry>,
     /// That its definition is not deleted, if the stored record does not use this one yet.
     pub(super) definition_exists: Option<Condition>,
     pub(super) definition: Arc<Definition>,
     pub(super) phase: Phase,
-    /// Consecutive failures of the current call.
-    pub(super) failures: u32,
-    /// How many of them were calls that a breaker did not allow.
-    pub(super) blocked: u32,
-    /// When the service last failed the current call. If it never got one: when the call was first blocked.
-    pub(super) failed_at: Option<Time>,
     /// The earliest time to retry the current call.
     pub(super) not_before: Time,
+    /// Whether it waits for that call in the store, from the next record on.
+    pub(super) is_postponed: bool,
+    /// Whether it comes from the queue of that call, and so has waited for its turn.
+    pub(super) was_queued: bool,
     /// The call that was overdue when [`ActiveSaga::overdue_for`] last looked, and since when.
     pub(super) overdue: Option<((usize, Operation), Time)>,
     /// Whether the service may have got a request for the current step.
@@ -78,8 +77,6 @@ pub(super) enum Phase {
     Pausing(Time),
     /// The stored record may differ, so it is being read.
     Loading,
-    /// It is paused, and needs an operator.
-    Paused,
 }
 
 fn is_uncalled(step: &StepRecord) -> bool {
@@ -109,18 +106,17 @@ impl ActiveSaga {
         let mut knows_all = !saga.may_be_ahead();
         bug!(OTHER_DRIVER_IGNORED, knows_all = true);
         ActiveSaga {
-            listed: saga.index_entry().filter(|_| revision != 0),
+            listed: if revision == 0 { Vec::new() } else { saga.index_entries() },
             definition_exists: None,
+            was_queued: saga.queued.is_some(),
+            may_have_arrived: !saga.is_unreached,
             saga,
             revision,
             definition,
             phase: Phase::Saving,
-            failures: 0,
-            blocked: 0,
-            failed_at: None,
             not_before: Time::default(),
+            is_postponed: false,
             overdue: None,
-            may_have_arrived: true,
             siblings: Siblings::default(),
             knows_all,
             may_be_saved: false,
@@ -133,11 +129,11 @@ impl ActiveSaga {
     /// How long its current call has been failing, or waiting for its turn or for the store. It is as exact as the
     /// interval between the calls of this function.
     pub(super) fn overdue_for(&mut self, now: Time) -> Duration {
-        let is_overdue = match self.phase {
-            Phase::Saving | Phase::Loading | Phase::Waiting(_) => true,
-            Phase::Calling(_) | Phase::Pausing(_) => self.failures > 0,
-            Phase::Paused => false,
-        };
+        if !self.saga.failures.is_empty() {
+            return Duration::from_millis(unix_ms(now).saturating_sub(self.saga.failures.since_ms));
+        }
+
+        let is_overdue = matches!(self.phase, Phase::Saving | Phase::Loading | Phase::Waiting(_));
         let call = self.saga.next(&self.definition).filter(|_| is_overdue);
         let earlier = self.overdue.filter(|(known, _)| Some(*known) == call);
         self.overdue = earlier.or(call.map(|call| (call, now)));
@@ -178,15 +174,9 @@ impl ActiveSaga {
         self.revision == 0
     }
 
-    /// Whether nothing changes its record, although it is saved.
-    pub(super) fn is_stuck(&self) -> bool {
-        match self.phase {
-            Phase::Saving | Phase::Loading => false,
-            Phase::Paused => true,
-            // It may wait for days, while a signal has moved it to another node.
-            Phase::Pausing(_) if self.saga.waiting_step(&self.definition).is_some() => true,
-            Phase::Calling(_) | Phase::Waiting(_) | Phase::Pausing(_) => self.failures > 1,
-        }
+    /// Whether the stored record has an entry in this part of the index.
+    pub(super) fn is_listed_below(&self, prefix: &str) -> bool {
+        self.listed.iter().any(|entry| entry.key.starts_with(prefix))
     }
 
     pub(super) fn is_called(&self) -> bool {
@@ -243,9 +233,7 @@ impl ActiveSaga {
 
     /// The outcome of the current call is known, so the next one starts from scratch.
     pub(super) fn on_outcome(&mut self) {
-        self.failures = 0;
-        self.blocked = 0;
-        self.failed_at = None;
+        self.was_queued = false;
         self.not_before = Time::default();
         // A step that runs at the same time may have been called before.
         let next = self.saga.next(&self.definition);
@@ -257,20 +245,18 @@ impl ActiveSaga {
     ///
     /// While a saga waits for a service, its record says why, and exactly how far it came.
     pub(super) fn on_failure(&mut self, unknown: &Unknown, now: Time) -> bool {
-        self.failures = self.failures.saturating_add(1);
-        self.blocked = self.blocked.saturating_add(unknown.is_blocked.into());
-        if !unknown.is_blocked || self.failed_at.is_none() {
-            self.failed_at = Some(now);
-        }
+        self.saga.failures.add(unknown.is_blocked, unix_ms(now));
         self.may_have_arrived |= !unknown.is_unreached;
-        let needs_operator = unknown.is_bug || self.failures >= FAILURES_ALLOWED;
+
+        let needs_operator = unknown.is_bug || self.saga.failures.count >= FAILURES_ALLOWED;
         let is_news = needs_operator && self.saga.needs_operator.is_none();
         if is_news {
             self.saga.needs_operator = Some(self.describe(&unknown.why));
         }
-        if self.failures > 1 {
+        if self.saga.failures.count > 1 {
             return is_news;
         }
+
         self.saga.repeated_because = Some(self.describe(&unknown.why));
         let is_past_pivot = |(at, _)| at >= self.definition.pivot();
         if self.knows_all && !self.saga.next(&self.definition).is_some_and(is_past_pivot) {
@@ -297,18 +283,24 @@ impl ActiveSaga {
             && saga.driver().is_some_and(|driver| driver.epoch == epoch)
     }
 
+    /// When the current call last had no outcome. `None` before its first attempt.
+    pub(super) fn failed_at(&self) -> Option<Time> {
+        let failures = self.saga.failures;
+        (!failures.is_empty()).then(|| Time::from_millis(failures.last_ms.min(UNIX_MAX_MS)))
+    }
+
     /// How long to wait before the next attempt.
     pub(super) fn pause(&self, unknown: &Unknown, rng: &mut Rng) -> Duration {
         let requested_pause = unknown.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
         let pauses = if unknown.is_bug { RARE_RETRY } else { RETRY };
         // Only the calls that were made count. So a saga that always fails keeps its long pauses, and the others are
         // ready when the service is back.
-        let own_pause = pauses.pause(self.failures - self.blocked, rng);
+        let own_pause = pauses.pause(self.saga.failures.made(), rng);
         if !unknown.is_blocked {
             return own_pause.max(requested_pause);
         }
         // The service may work for another saga before the breaker allows a probe. Checking that costs no request.
-        own_pause.max(pauses.pause(self.failures, rng).min(requested_pause))
+        own_pause.max(pauses.pause(self.saga.failures.count, rng).min(requested_pause))
     }
 
     /// The store has refused the record that should follow this one. Only an operator can help.
@@ -320,7 +312,7 @@ impl ActiveSaga {
     }
 
     /// Whether certainly no service has got a request for the current step, or for a later one.
-    fn is_unreached(&self) -> bool {
+    pub(super) fn is_unreached(&self) -> bool {
         self.knows_all && !self.may_have_arrived && self.siblings.is_empty()
     }
 
@@ -562,7 +554,7 @@ impl ActiveSaga {
         })
     }
 
-    /// Adds the record and its entry in the index to a commit, and returns its size. When the saga has ended, the
+    /// Adds the record and its entries in the index to a commit, and returns its size. When the saga has ended, the
     /// record moves to another key.
     pub(super) fn write(&self, retention: Option<i64>, commit: &mut Commit) -> usize {
         let running = running_key(&self.saga.id);
@@ -592,16 +584,7 @@ impl ActiveSaga {
         let exists =
             self.definition_exists.clone().filter(|condition| !commit.conditions.contains(condition));
         commit.conditions.extend(exists);
-        let entry = self.saga.index_entry();
-        if entry != self.listed {
-            let old = self.listed.as_ref().filter(|old| entry.as_ref().is_none_or(|new| new.key != old.key));
-            commit.writes.extend(old.map(|old| Write::Delete { key: old.key.clone() }));
-            commit.writes.extend(entry.map(|IndexEntry { key, value }| Write::Put {
-                key,
-                value,
-                lease: None,
-            }));
-        }
+        commit.writes.extend(changes(&self.listed, &self.saga.index_entries()));
         if self.saga.has_ended() {
             commit.writes.push(Write::Put { key: ended, value, lease: retention });
             commit.writes.push(Write::Delete { key: running });

@@ -1,6 +1,6 @@
 //! Limits the memory of the sagas that a node drives.
 //!
-//! Small sagas are limited by their number. Each larger one is charged for its record and for the requests that it can
+//! Small sagas are limited by their number in each [queue](super::backlog). Each larger one is charged for its record and for the requests that it can
 //! have in flight, whenever a client changes it and when this node takes it over.
 
 use super::Refusal;
@@ -10,8 +10,6 @@ use crate::sizes::{VALUE_LEN_MAX_BYTES, memory_len_bytes};
 use crate::template::{filled_len_bytes, paths, paths_of_value};
 use std::collections::BTreeMap;
 
-/// How many sagas a node drives at once. Further ones are rejected. Those that wait in the store do not count.
-pub const SAGAS_MAX: usize = 20_000;
 /// A smaller saga is not charged.
 const SMALL_LEN_BYTES: usize = 8 << 10;
 /// The memory for all larger ones.
@@ -27,27 +25,12 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Charges a saga like [`Memory::admit`], and adds it to `sagas`, unless there are too many.
-    pub(super) fn add(
-        &mut self,
-        live: ActiveSaga,
-        sagas: &mut BTreeMap<String, ActiveSaga>,
-        has_new_values: bool,
-    ) -> Result<(), Refusal> {
-        if sagas.len() >= SAGAS_MAX && !sagas.contains_key(&live.saga.id) {
-            return Err(Refusal::Overloaded);
-        }
-        self.admit(&live, sagas, has_new_values)?;
-        sagas.insert(live.saga.id.clone(), live);
-        Ok(())
-    }
-
     /// Charges a saga that joins `sagas`, or replaces one of them. `has_new_values`: a client has changed its input,
     /// its results or its definition.
     ///
     /// # Errors
     /// If there is no memory for it. Nothing was charged.
-    fn admit(
+    pub(super) fn admit(
         &mut self,
         live: &ActiveSaga,
         sagas: &BTreeMap<String, ActiveSaga>,

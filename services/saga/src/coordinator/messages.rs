@@ -12,7 +12,6 @@ use crate::sizes::{
 use crate::step::{CannotCompensate, Operation};
 use crate::template::HeaderPart;
 use quorate_record_store::Commit;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -31,8 +30,6 @@ pub enum Input {
     Operate { request: u64, saga: Saga, revision: i64, order: Order },
     /// A saga that needs a driver: it is due, or its driver has stopped.
     Orphan { saga: Saga, revision: i64 },
-    /// The running sagas that this node drives, as far as the index says. They can be slightly old.
-    Driven { ids: BTreeSet<String> },
     /// The response to [`Effect::Call`].
     Responded { saga: String, call: u64, response: CallResult },
     /// A result of [`Effect::Commit`]: it took effect.
@@ -91,7 +88,9 @@ pub enum Refusal {
     /// The input, or the result that an operator gives, lacks something that a request contains.
     #[error("{0}")]
     NoValue(String),
-    #[error("this node drives too many sagas; try again later, or use another node")]
+    #[error(
+        "this node has too many unsaved sagas, or too many large ones; try again later, or use another node"
+    )]
     Overloaded,
     #[error("the saga is changing at this moment; look at it, and try again if necessary")]
     Busy,

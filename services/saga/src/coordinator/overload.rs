@@ -7,12 +7,18 @@ use super::{Coordinator, Effect, Input, ServiceCall};
 use crate::bugs;
 use crate::coordinator::StoredDefinition;
 use crate::definition::Definition;
+use crate::driver::search::Search;
+use crate::driver::sweep;
+use crate::index::{Turns, id_of};
 use crate::json::{Json, json};
 use crate::record::{Origin, Saga};
 use crate::response::CallResult;
 use quorate_record_store::{Committed, MemoryRecordStore};
+use quorate_testkit::scaled;
 use quorate_types::Time;
 use std::collections::BTreeMap;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 const NODES: usize = 3;
@@ -23,6 +29,11 @@ const SAGAS: u64 = 2_000;
 /// How long the service needs for a request. It carries out one after the other.
 const WORK: Duration = Duration::from_millis(5);
 const COMMIT: Duration = Duration::from_millis(5);
+/// How often the nodes look for sagas that are due.
+const SEARCH: Duration = Duration::from_millis(250);
+const MAIL: &str =
+    "[saga]\nname = 'mail'\n[[step]]\nname = 'send'\nkind = 'pivot'\ncall = 'http://mail/send'";
+const TIMER: &str = "[[step]]\nname = 'wait'\nkind = 'wait'\nwait_until = '{input.at}'";
 const PAYMENT: &str = r#"
     [saga]
     name = "payment"
@@ -41,6 +52,8 @@ struct World {
     events: BTreeMap<(Time, u64), (usize, Input)>,
     sequence: u64,
     nodes: Vec<Coordinator>,
+    searches: Vec<Search>,
+    search_at: Time,
     record_store: MemoryRecordStore,
     /// When the service will have finished all queued requests.
     busy_until: Time,
@@ -49,11 +62,29 @@ struct World {
     requests: u64,
     /// When the good sagas ended, and how long each one took.
     ended: Vec<(Time, Duration)>,
+    /// When the last saga of each definition ended, and the longest time that one took.
+    by_definition: BTreeMap<String, (Time, Duration)>,
     good_sagas: usize,
     /// How many requests were for bad orders.
     bad_requests: u64,
     /// Whether the service never responds for a bad order, instead of failing.
     hangs: bool,
+    /// Until then, the mail service cannot be reached.
+    mail_down_until: Time,
+    /// The most sagas that a node has had in memory.
+    driven_max: usize,
+    /// How many keys were written or deleted while the mail service was down.
+    writes_while_down: usize,
+}
+
+/// The store in memory responds at once.
+fn finish<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    loop {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return output;
+        }
+    }
 }
 
 impl World {
@@ -66,20 +97,45 @@ impl World {
                 .take(NODES)
                 .map(|node| Coordinator::new(node.to_string(), node, node as u64))
                 .collect(),
+            searches: (0..NODES).map(|_| Search::new()).collect(),
+            search_at: START,
             record_store: MemoryRecordStore::default(),
             busy_until: Time::default(),
             outage,
             requests: 0,
             ended: Vec::new(),
+            by_definition: BTreeMap::new(),
             good_sagas: 0,
             bad_requests: 0,
             hangs: false,
+            mail_down_until: Time::default(),
+            driven_max: 0,
+            writes_while_down: 0,
         };
-        for node in 0..NODES {
-            let definition = Definition::parse(PAYMENT).expect("valid");
-            world.after(Duration::ZERO, node, Input::Definition(StoredDefinition::new(definition, 1)));
-        }
+        world.define(PAYMENT);
         world
+    }
+
+    fn define(&mut self, text: &str) {
+        for node in 0..NODES {
+            let definition = Definition::parse(text).expect("valid");
+            self.after(Duration::ZERO, node, Input::Definition(StoredDefinition::new(definition, 1)));
+        }
+    }
+
+    /// Starts `count` good sagas of a definition, 5,000 in a second. Their ids start with its name.
+    fn start(&mut self, definition: &str, count: u64, input: &Json) {
+        for number in 0..count {
+            let input = Input::Start {
+                request: self.sequence,
+                id: Some(format!("{definition}{number}")),
+                definition: definition.to_owned(),
+                input: input.clone(),
+                origin: Origin::default(),
+            };
+            self.good_sagas += 1;
+            self.after(Duration::from_micros(200 * number), number as usize % NODES, input);
+        }
     }
 
     fn without_outage() -> World {
@@ -109,45 +165,93 @@ impl World {
     }
 
     fn run(&mut self) {
-        while let Some(((time, _), (node, input))) = self.events.pop_first() {
-            if time > END {
-                break;
-            }
-            self.now = self.now.max(time);
-            let mut out = Vec::new();
-            self.nodes[node].step(self.now, input, &mut out);
-            for effect in out {
-                match effect {
-                    Effect::Commit(commit) => {
-                        let Committed::At(revision) = self.record_store.apply(commit) else {
-                            panic!("a conflict")
-                        };
-                        self.after(COMMIT, node, Input::Committed { revision });
-                    }
-                    Effect::Call(call) => {
-                        let (pause, response) = self.serve(&call);
-                        self.after(
-                            pause,
-                            node,
-                            Input::Responded { saga: call.saga, call: call.number, response },
-                        );
-                    }
-                    Effect::Ended(saga) => self.on_ended(&saga),
-                    _ => {}
+        while self.now < END && (self.ended.len() < self.good_sagas || self.bad_requests > 0) {
+            match self.events.first_entry().filter(|first| first.key().0 < self.search_at) {
+                Some(first) => {
+                    let ((time, _), (node, input)) = first.remove_entry();
+                    self.now = self.now.max(time);
+                    self.step(node, input);
+                    self.take_found(node);
                 }
-            }
-            if let Some(deadline) = self.nodes[node].next_deadline() {
-                // One tick for each node and time, however many inputs come before it.
-                self.events.insert((deadline, u64::MAX - node as u64), (node, Input::Tick));
+                None => self.search(),
             }
         }
+
         self.nodes.iter().for_each(Coordinator::check_invariants);
         assert_eq!(self.ended.len(), self.good_sagas, "all good sagas end");
+    }
+
+    fn search(&mut self) {
+        self.now = self.search_at;
+        self.search_at = self.now + SEARCH;
+
+        let now_ms = self.now.0 / 1_000_000;
+        for node in 0..NODES {
+            let turns = Turns { own: node as i64 + 1, drivers: (1..).take(NODES).collect(), now_ms };
+            let due = finish(sweep::due(&self.record_store, &turns, &self.nodes[node].room(self.now)));
+            self.searches[node].on_searched(due.expect("the store works"), now_ms);
+            self.take_found(node);
+        }
+    }
+
+    fn take_found(&mut self, node: usize) {
+        while self.nodes[node].has_capacity()
+            && let Some(entry) = self.searches[node].next_read(|id| self.nodes[node].drives(id))
+        {
+            let listed = finish(sweep::listed(&self.record_store, &entry)).expect("the store works");
+            if let Some((saga, revision)) = listed {
+                self.step(node, Input::Orphan { saga, revision });
+            }
+            self.searches[node].on_read(&entry, self.nodes[node].drives(id_of(&entry)));
+        }
+    }
+
+    fn step(&mut self, node: usize, input: Input) {
+        let mut out = Vec::new();
+        self.nodes[node].step(self.now, input, &mut out);
+        self.driven_max = self.driven_max.max(self.nodes[node].sagas.len());
+
+        for effect in out {
+            match effect {
+                Effect::Commit(commit) => {
+                    if self.now < self.mail_down_until {
+                        self.writes_while_down += commit.writes.len();
+                    }
+                    let input = match self.record_store.apply(commit) {
+                        Committed::At(revision) => Input::Committed { revision },
+                        Committed::Conflict(keys) => Input::Conflict { keys },
+                    };
+                    self.after(COMMIT, node, input);
+                }
+                // Another node has taken it.
+                Effect::Load { id } => self.after(COMMIT, node, Input::Loaded { id, found: None }),
+                Effect::Call(call) => {
+                    let (pause, response) = self.serve(&call);
+                    self.after(
+                        pause,
+                        node,
+                        Input::Responded { saga: call.saga, call: call.number, response },
+                    );
+                }
+                Effect::Saved { refusal, .. } => assert_eq!(refusal, None),
+                Effect::Ended(saga) => self.on_ended(&saga),
+                Effect::Released { .. } => {}
+            }
+        }
+
+        if let Some(deadline) = self.nodes[node].next_deadline() {
+            // One tick for each node and time, however many inputs come before it.
+            self.events.insert((deadline, u64::MAX - node as u64), (node, Input::Tick));
+        }
     }
 
     fn on_ended(&mut self, saga: &Saga) {
         let took = self.now.since(Time::from_millis(saga.created_at_ms));
         self.ended.push((self.now, took));
+
+        let (last, longest) = self.by_definition.entry(saga.definition.clone()).or_default();
+        *last = self.now;
+        *longest = took.max(*longest);
     }
 
     /// The time within which this share of the good sagas ended.
@@ -159,6 +263,12 @@ impl World {
 
     /// The latency and the result of a request that the service gets now.
     fn serve(&mut self, call: &ServiceCall) -> (Duration, CallResult) {
+        if call.definition == "mail" && self.now < self.mail_down_until {
+            return (Duration::from_millis(1), CallResult::Unreached("connection refused".to_owned()));
+        } else if call.definition == "mail" {
+            return (WORK, CallResult::Response { status: 200, retry_after: None, body: Json::Null });
+        }
+
         let timeout = call.timeout;
         let is_bad = call.saga.starts_with("bad") && call.step == "pay";
         self.requests += 1;
@@ -280,4 +390,46 @@ fn a_service_that_is_down_is_spared_even_if_orders_are_rare() {
     world.run();
     // Two requests for each order, one first attempt that fails, and the probes.
     assert!(world.requests <= 3 * 600 + 300, "{} requests", world.requests);
+}
+
+#[test]
+fn a_backlog_behind_a_dead_service_delays_only_itself_and_costs_little() {
+    let mails = 2_000 + scaled(18_000);
+    let mut world = World { mail_down_until: START + Duration::from_secs(300), ..World::without_outage() };
+    world.define(MAIL);
+    world.start("mail", mails, &json!({}));
+    world.order(Duration::ZERO, Duration::from_secs(1), 200, |_| false);
+    world.run();
+
+    assert!(world.by_definition["payment"].1 < Duration::from_millis(100), "{:?}", world.by_definition);
+    assert!(world.driven_max <= super::backlog::DRIVEN_MAX + 100, "{}", world.driven_max);
+    // Five writes put a mail into its queue. The probes and the orders need the same for any number of mails.
+    assert!(world.writes_while_down < 5 * mails as usize + 20_000, "{}", world.writes_while_down);
+    assert!(world.by_definition["mail"].0.since(world.mail_down_until) < Duration::from_secs(70));
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_queue_of_a_slow_service_continues_in_the_store() {
+    let mut world = World::without_outage();
+    world.start("payment", 18_000, &json!({}));
+    world.run();
+
+    assert!(world.driven_max <= 2 * super::backlog::DRIVEN_MAX, "{}", world.driven_max);
+    assert!(world.now.since(START) < Duration::from_secs(200), "the service needs 180 s: {:?}", world.now);
+}
+
+#[test]
+fn timers_that_are_due_at_once_do_not_delay_those_of_another_definition() {
+    let due = START + Duration::from_secs(10);
+    let mut world = World::without_outage();
+    // The many timers come first, by their name and by their time.
+    for (name, count, at) in [("many", 6_000, 1_009.999), ("one", 1, 1_010.0)] {
+        world.define(&format!("[saga]\nname = '{name}'\n{TIMER}"));
+        world.start(name, count, &json!({ "at": at }));
+    }
+    world.run();
+
+    assert!(world.by_definition["one"].0.since(due) < SEARCH, "{:?}", world.by_definition);
+    assert!(world.by_definition["many"].0.since(due) > 2 * SEARCH, "{:?}", world.by_definition);
 }

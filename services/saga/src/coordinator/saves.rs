@@ -6,9 +6,8 @@ use quorate_record_store::Commit;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// A commit takes no further records beyond this many conditions and writes. One record has up to eleven of each, and
-/// etcd allows 128 by default.
-const OPERATIONS_MAX: usize = 117;
+/// A commit has no more conditions or writes than this, which is what etcd allows by default.
+const OPERATIONS_MAX: usize = 128;
 /// A commit with several records is not longer than this. etcd allows 1.5 MiB.
 const LEN_MAX_BYTES: usize = 1 << 20;
 
@@ -56,9 +55,7 @@ impl Saves {
         let mut locks = BTreeSet::new();
         let mut later = Vec::new();
         let is_single = self.single_commits > 0;
-        while commit.conditions.len().max(commit.writes.len()) < OPERATIONS_MAX
-            && !(is_single && self.committing.len() == 1)
-        {
+        while !(is_single && self.committing.len() == 1) {
             let Some(id) = self.changed.pop_front() else { break };
             let Some(live) = sagas.get(&id) else { continue };
             // A commit changes each key once.
@@ -74,7 +71,8 @@ impl Saves {
             let writes = commit.writes.len();
             focus.on(&live.saga);
             len_bytes += live.write(lease, &mut commit);
-            if len_bytes > LEN_MAX_BYTES && !self.committing.is_empty() {
+            let operations = commit.conditions.len().max(commit.writes.len());
+            if (len_bytes > LEN_MAX_BYTES || operations > OPERATIONS_MAX) && !self.committing.is_empty() {
                 commit.conditions.truncate(conditions);
                 commit.writes.truncate(writes);
                 self.changed.push_front(id);

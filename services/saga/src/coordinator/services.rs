@@ -29,6 +29,8 @@ use std::time::Duration;
 /// How many calls a service gets from a node at first, and at most.
 const CALLS_START: u32 = 32;
 const CALLS_MAX: u32 = 256;
+/// How many sagas wait in memory for their turn at a URL. Further ones wait in the store.
+pub(super) const WAITING_MAX: usize = 1_000;
 /// Each call has a timeout of its own, so the deadline of the policies is never reached.
 const DEADLINE: Duration = Duration::from_secs(3600);
 
@@ -38,6 +40,8 @@ pub(super) enum Turn {
     Now,
     /// Wait for its turn.
     Later,
+    /// Too many wait already, so wait in the store.
+    Full,
     /// Most calls fail, so this one was not made.
     Blocked(Unknown),
 }
@@ -51,6 +55,8 @@ pub(super) struct Caller<'a> {
     pub(super) url: &'a str,
     /// When this call last had no outcome. `None` for a first attempt.
     pub(super) failed_at: Option<Time>,
+    /// Whether it has waited in the store for this call. The number of such sagas is limited when they are taken.
+    pub(super) was_queued: bool,
 }
 
 /// What the failure of a call would say about the service.
@@ -185,6 +191,9 @@ impl Services {
         let queue = service.queues.iter_mut().find(|queue| queue.url_hash == url_hash && queue.lane == lane);
         // A new call must not overtake the queue.
         if let Some(queue) = queue {
+            if queue.waiting.len() >= WAITING_MAX && !caller.was_queued {
+                return Turn::Full;
+            }
             queue.waiting.push_back(call());
             return Turn::Later;
         }

@@ -6,7 +6,7 @@ use super::{Coordinator, Effect, Input, Order, Refusal, ServiceCall};
 use crate::coordinator::StoredDefinition;
 use crate::definition::Definition;
 use crate::json::{Json, json};
-use crate::keys::{DRIVEN, DUE, ended_key, running_key};
+use crate::keys::{CALLS, DRIVEN, DUE, STUCK, ended_key, running_key};
 use crate::record::Origin;
 use crate::record::{Saga, Status};
 use crate::response::CallResult;
@@ -131,8 +131,8 @@ impl<'a> Node<'a> {
     fn pass(&mut self, ms: u64) {
         self.now_ms += ms;
         self.step(Input::Tick);
-        let due = self.record_store.entries(DUE, "", 9);
-        if due.iter().any(|entry| crate::index::due_at_ms(entry).expect("a time") <= self.now_ms) {
+        let due = [DUE, CALLS].map(|prefix| self.record_store.entries(prefix, "", 9)).concat();
+        if due.iter().any(|entry| crate::index::queue_of(&entry.key).expect("a time").1 <= self.now_ms) {
             let (saga, revision) = self.record("t").expect("it exists");
             self.step(Input::Orphan { saga, revision });
         }
@@ -251,24 +251,69 @@ fn a_record_with_other_steps_than_its_definition_is_not_driven() {
     }
 }
 
-/// Otherwise, a node would call the service for ever, although another node has ended the saga.
 #[test]
-fn a_node_notices_that_a_stuck_saga_was_moved() {
+fn a_later_retry_waits_in_the_store_and_any_node_continues_it() {
     let record_store = MemoryRecordStore::default();
     let mut first = Node::new("n1", 1, &record_store);
     let mut second = Node::new("n2", 2, &record_store);
     first.start(json!({ "city": "Oslo" }));
-    for _ in 0..2 {
-        first.respond(400);
-        first.now_ms += 60_000;
-        first.step(Input::Tick);
+    for _ in 0..6 {
+        first.pass(60_000);
+        first.respond(503);
     }
-    first.step(Input::Driven { ids: ["t".to_owned()].into() });
-    assert_eq!(second.order(not_done("hotel", &[])), None);
-    assert_eq!(second.status(), Status::Compensated);
-    assert!(!first.coordinator.is_idle(), "nobody has told it");
-    first.step(Input::Driven { ids: BTreeSet::new() });
-    assert!(first.has_released && first.coordinator.is_idle());
+    assert!(first.coordinator.is_idle() && record_store.entries(DRIVEN, "", 9).is_empty());
+
+    second.now_ms = first.now_ms;
+    for attempt in 7..=10 {
+        assert_eq!(record_store.entries(STUCK, "", 9), []);
+        second.pass(60_000);
+        assert_eq!(second.calls.last().expect("a call").attempt, attempt);
+        second.respond(503);
+    }
+    assert!(second.coordinator.is_idle() && record_store.entry("sagas/stuck/t").is_some());
+
+    second.pass(60_000);
+    second.respond(200);
+    second.respond(200);
+    assert_eq!(record_store.entries("sagas/", "", 9).len(), 1, "the index is empty");
+}
+
+#[test]
+fn a_saga_in_the_store_remembers_whether_its_pivot_was_reached() {
+    let unreached = || CallResult::Unreached("connection refused".to_owned());
+    for (first, expect) in
+        [(unreached(), None), (CallResult::Lost("timeout".to_owned()), Some(Refusal::PastPivot))]
+    {
+        let record_store = MemoryRecordStore::default();
+        let mut node = Node::new("n1", 1, &record_store);
+        node.start(json!({ "city": "Oslo" }));
+        node.respond(200);
+        node.respond_with(first);
+        for _ in 0..6 {
+            node.pass(60_000);
+            node.respond_with(unreached());
+        }
+
+        assert!(node.coordinator.is_idle());
+        assert_eq!(Node::new("n2", 2, &record_store).order(cancel()), expect);
+    }
+}
+
+#[test]
+fn only_starts_are_refused_while_the_store_does_not_respond() {
+    let record_store = MemoryRecordStore::default();
+    let node = loan(&record_store);
+    let (saga, revision) = node.record("t").expect("it exists");
+    let mut coordinator = node.coordinator;
+    let mut out = Vec::new();
+    for request in 0..=super::UNSAVED_MAX as u64 + 1 {
+        start(&mut coordinator, request, &request.to_string(), "Oslo", &mut out);
+    }
+
+    let order = signal(Signal::Done(json!({ "by": "eve" })));
+    coordinator.step(Time::from_millis(1), Input::Operate { request: 0, saga, revision, order }, &mut out);
+    let refusals = out.iter().filter(|effect| matches!(effect, Effect::Saved { refusal: Some(_), .. }));
+    assert_eq!(refusals.count(), 1);
 }
 
 #[test]

@@ -1,20 +1,21 @@
 //! When a saga waits, and whether it needs a driver meanwhile.
 //!
 //! **Invariant.** A saga leaves the memory of its driver only with a record that says so, and that the
-//! [index](crate::index) lists at its due time. One that needs an operator stays, so that its driver reports it.
+//! [index](crate::index) lists at its due time. The record has all that the next driver must know.
 
 use super::live::{ActiveSaga, FAILURES_ALLOWED, unix_ms};
 use crate::definition::Kind;
-use crate::record::Waiting;
+use crate::index::{call_queues, timer_queue};
+use crate::record::{Queued, Waiting};
 use crate::response::CallResult;
 use crate::step::Operation;
-use quorate_types::Time;
+use quorate_types::{Time, bug};
 use std::time::Duration;
 
 /// How often a step that waits without a time limit checks the clock.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 /// No record has a later time, unless somebody has stored it by hand.
-const UNIX_MAX_MS: u64 = 1 << 43;
+pub(super) const UNIX_MAX_MS: u64 = 1 << 43;
 
 impl ActiveSaga {
     /// Until when the current step waits, if it does.
@@ -69,7 +70,59 @@ impl ActiveSaga {
 
     /// Ends the waits whose time is over. Then notes in the record whether it waits without a driver.
     pub(super) fn plan_wait(&mut self, now: Time) {
-        self.saga.waiting = if self.saga.needs_operator.is_some() { None } else { self.next_wait(now) };
+        let is_postponed = std::mem::take(&mut self.is_postponed);
+        self.saga.end_waiting();
+        // The store would refuse this record again, so the saga pauses in memory.
+        if now < self.refused_until {
+            return;
+        }
+
+        self.saga.waiting = self.next_wait(now);
+        if self.saga.waiting.is_none() && is_postponed {
+            self.wait_for_call(now);
+        }
+
+        if self.saga.waiting.is_some() {
+            if self.knows_all {
+                self.saga.plan_later_steps();
+            }
+            self.saga.is_unreached = self.is_unreached();
+            bug!(STORED_AS_UNREACHED, self.saga.is_unreached = true);
+        }
+    }
+
+    /// Puts the saga into the queue of its next call. Its deadline is a timer, so no backlog of that call delays it.
+    fn wait_for_call(&mut self, now: Time) {
+        let Some((at, operation)) = self.saga.next(&self.definition) else { return };
+        let deadline_ms = self.deadline().map(unix_ms);
+        let due_ms = unix_ms(self.not_before.max(now));
+        self.saga.waiting = Some(Waiting { until_ms: deadline_ms });
+
+        let failures = self.saga.failures;
+        let since_ms = if failures.is_empty() { due_ms } else { failures.since_ms };
+        let call = format!("{}/{}/{}", self.saga.steps[at].name, operation.name(), self.queue_kind());
+        self.saga.queued = Some(Queued { call, due_ms, since_ms });
+    }
+
+    /// A service can fail for certain sagas. Those that it has never seen must not wait behind them.
+    fn queue_kind(&self) -> &'static str {
+        if self.saga.failures.made() == 0 { "first" } else { "retry" }
+    }
+
+    /// What the names of the queues of its next call start with.
+    pub(super) fn call_queues(&self) -> Option<String> {
+        let (at, operation) = self.saga.next(&self.definition)?;
+        Some(call_queues(&self.saga.definition, &self.saga.steps[at].name, operation))
+    }
+
+    /// The queue in which it would wait now.
+    pub(super) fn queue(&self) -> String {
+        match self.call_queues() {
+            Some(queues) if self.saga.waiting_step(&self.definition).is_none() => {
+                format!("{queues}{}/", self.queue_kind())
+            }
+            _ => timer_queue(&self.saga.definition),
+        }
     }
 
     fn next_wait(&mut self, now: Time) -> Option<Waiting> {

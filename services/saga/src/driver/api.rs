@@ -298,11 +298,11 @@ async fn begin(
 }
 
 async fn get(sagas: &Sagas, id: &str) -> Result<SagaDetails, Response> {
-    let Some((saga, has_exact_attempts)) = sagas.inspect(id).await.map_err(|error| failed(&error))? else {
+    let Some(saga) = sagas.get(id).await.map_err(|error| failed(&error))? else {
         return Err(missing(sagas, Right::Read).await);
     };
     permit(sagas, Right::Read, &saga.definition).map_err(|_| denied(Right::Read, ANY_NAME))?;
-    Ok(SagaDetails { timeline: saga.timeline(), saga, has_exact_attempts })
+    Ok(SagaDetails { timeline: saga.timeline(), saga })
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]

@@ -16,13 +16,15 @@ pub struct Counters {
     pub calls: AtomicU64,
     /// Sagas that this node drives now.
     pub driven: AtomicU64,
-    /// Driven sagas that make no progress by themselves.
+    /// This node's share of the sagas that make no progress by themselves.
     pub stuck: AtomicU64,
     /// Those of the stuck sagas that are parked because of a restore.
     pub restored: AtomicU64,
     /// Other sagas whose current call has been failing or waiting for several seconds, or that have needed a driver for
     /// so long.
     pub late: AtomicU64,
+    /// This node's share of the instances of choreographies with an event that is late.
+    pub late_instances: AtomicU64,
     /// Replies that were deleted before they were read, or that their saga cannot use.
     pub lost_replies: Failures<LOST_QUIET_S>,
     /// Attempts to read the replies in a topic or stream.

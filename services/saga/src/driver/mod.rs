@@ -22,8 +22,8 @@ mod definitions;
 mod restores;
 mod rights;
 mod sagas;
-mod search;
-mod sweep;
+pub(crate) mod search;
+pub(crate) mod sweep;
 
 pub use counters::{Counters, Failures};
 pub use credentials::{HostPattern, Team};

@@ -15,7 +15,7 @@ use quorate_record_store::{
     Commit, Committed, Condition, Entry, Freshness, RecordStore, RecordStoreError, Write,
 };
 
-/// Each saga needs three writes, and a commit can have 128.
+/// Each saga needs up to four writes, and a commit can have 128.
 const PAGE_LEN: usize = 32;
 /// A commit has no further records once it has this size. So it fits if its last record fits alone.
 const COMMIT_LEN_BYTES: usize = 128 << 10;
@@ -122,7 +122,7 @@ mod tests {
             let mut saga = Saga::new(number.to_string(), &definition, 1, input, driver);
             saga.waiting = (number % 2 == 0).then_some(Waiting { until_ms: Some(9) });
             saga.paused = number == 1;
-            let listed = saga.index_entry().unwrap();
+            let listed = saga.index_entries().remove(0);
             let value = serde_json::to_vec(&saga).unwrap().into();
             let record = Write::Put { key: running_key(&saga.id), value, lease: None };
             let writes = vec![record, Write::Put { key: listed.key, value: listed.value, lease: None }];
@@ -148,7 +148,8 @@ mod tests {
         assert!(!is_pending(&record_store, "new").await);
         assert_eq!(parked(&record_store), SAGAS);
         assert_eq!(record_store.entries(DUE, "", usize::MAX), []);
-        let index = record_store.entries(DRIVEN, "", usize::MAX);
+        assert_eq!(record_store.entries(DRIVEN, "", usize::MAX), []);
+        let index = record_store.entries(crate::keys::STUCK, "", usize::MAX);
         assert_eq!(index.iter().filter(|entry| entry.value == "restored").count(), SAGAS);
     }
 

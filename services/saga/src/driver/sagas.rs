@@ -323,30 +323,6 @@ impl Sagas {
         Ok(entry.as_ref().and_then(record_of))
     }
 
-    /// The current record of a saga, and whether its attempts are exact: that is so if this node drives it.
-    ///
-    /// # Errors
-    /// [`SagaError::RecordStore`].
-    pub async fn inspect(&self, id: &str) -> Result<Option<(Saga, bool)>, SagaError> {
-        let Some(entry) = find(&*self.record_store, id).await? else { return Ok(None) };
-        let Some(mut saga) = record_of(&entry) else { return Ok(None) };
-        let (driven, response) = oneshot::channel();
-        let request = Request::GetDriven { id: id.to_owned(), revision: entry.revision, driven };
-        if saga.has_ended() || !self.submit(request).await {
-            return Ok(Some((saga, true)));
-        }
-        let response = response.await;
-        let is_exact = response.is_ok();
-        if let Ok(driven) = response {
-            saga.next_attempt_at_ms = driven.next_attempt_at_ms;
-            for (step, driven) in saga.steps.iter_mut().zip(driven.steps) {
-                step.attempts = driven.attempts;
-                step.undo_attempts = driven.undo_attempts;
-            }
-        }
-        Ok(Some((saga, is_exact)))
-    }
-
     /// Carries out an operator's order, if the filter still selects the saga. Returns whether it does.
     ///
     /// # Errors

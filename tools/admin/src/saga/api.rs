@@ -1,6 +1,6 @@
 //! Requests to the HTTP API for sagas. Each of them can be repeated safely.
 
-use crate::api::{Api, ApiRequest, decoded};
+use crate::api::{Api, ApiRequest};
 use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_command::connection::ConnectionArgs;
@@ -24,19 +24,6 @@ impl Sagas {
 
     pub(super) async fn post<T: DeserializeOwned>(&self, path: &str, body: &Json) -> Result<T, Failure> {
         self.send(Method::POST, path, &body.to_string(), Duration::ZERO).await
-    }
-
-    /// A saga, if possible as the node that drives it knows it.
-    pub(super) async fn get_from_driver(&self, path: &str) -> Result<Json, Failure> {
-        for endpoint in self.0.endpoints() {
-            if let Ok(response) = self.0.send_to(endpoint, &ApiRequest::get(path, TIMEOUT)).await
-                && let Ok(saga) = decoded::<Json>(response.body())
-                && saga.get("has_exact_attempts") == Some(&Json::Bool(true))
-            {
-                return Ok(saga);
-            }
-        }
-        self.get(path).await
     }
 
     /// A node may let the request wait for `wait`.

@@ -77,7 +77,8 @@ pub(super) fn saga(value: &Json) -> io::Result<()> {
     } else if let Some(why) = &saga.repeated_because {
         writeln!(out, "  a call is repeated: {why}")?;
     }
-    if let Some((waiting, step)) = saga.waiting.zip(saga.current_step()).filter(|_| !saga.paused) {
+    let is_at_wait = !saga.paused && saga.next_attempt_at_ms.is_none();
+    if let Some((waiting, step)) = saga.waiting.zip(saga.current_step()).filter(|_| is_at_wait) {
         let left = |until_ms| {
             (UNIX_EPOCH + Duration::from_millis(until_ms))
                 .duration_since(SystemTime::now())

@@ -92,7 +92,7 @@ fn a_call_is_repeated_until_an_event_answers_it() {
         node.record("t").expect("it exists").0.needs_operator.as_deref(),
         Some("hotel: no reply came in time")
     );
-    assert_eq!(node.coordinator.counts(), (1, 1));
+    assert!(node.coordinator.is_idle() && record_store.entry("sagas/stuck/t").is_some());
     let Order::Reply(reply) = event("kafka://k/hotel", "Booked") else { unreachable!("an event is a reply") };
     let for_earlier_run = Order::Reply(Reply { run: Some("1-1".to_owned()), ..reply });
     for other in [event("kafka://k/other", "Booked"), event("kafka://k/hotel", "Cleaned"), for_earlier_run] {

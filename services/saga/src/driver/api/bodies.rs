@@ -50,7 +50,6 @@ pub(super) enum StartedSaga<'a> {
 pub(super) struct SagaDetails {
     #[serde(flatten)]
     pub saga: Saga,
-    pub has_exact_attempts: bool,
     pub timeline: Vec<Moment>,
 }
 

@@ -4,7 +4,7 @@ use super::Sagas;
 use crate::driver::crashes::Crashes;
 use crate::driver::search::Search;
 use crate::driver::{definitions, restores, sweep};
-use crate::index::Turns;
+use crate::index::{Turns, id_of};
 use crate::{
     Coordinator, Effect, Input, Json, Order, Origin, Refusal, Saga, driver_key, ended_key, running_key,
 };
@@ -49,12 +49,6 @@ pub(crate) enum Request {
     },
     /// Read the definitions, then respond.
     Refresh(oneshot::Sender<()>),
-    /// Respond with the saga, if this node drives it and its record has this revision.
-    GetDriven {
-        id: String,
-        revision: i64,
-        driven: oneshot::Sender<Saga>,
-    },
 }
 
 /// The id of a saga, and why the request was refused, if it was. An error means that nothing was changed.
@@ -76,6 +70,7 @@ enum Event {
     /// The entries of the sagas that do not wait, if this round has swept them, and the drivers after that.
     Maintained(Option<Vec<Entry>>, Result<Vec<i64>, RecordStoreError>),
     Due(sweep::Due),
+    Census(Option<sweep::Census>),
     /// An entry of the index, and the record that it lists.
     Listed(Entry, Result<Option<(Saga, i64)>, RecordStoreError>),
     /// The definitions, and the callers that sent [`Request::Refresh`] before they were read.
@@ -186,7 +181,6 @@ impl Engine {
                 request = self.requests.recv() => match request {
                     // Every driver reads the definitions when it registers.
                     Some(Request::Refresh(done)) => drop(done.send(())),
-                    Some(Request::GetDriven { .. }) => {}
                     request => return request.map(Some),
                 },
                 () = sleep_until(check_at) => {
@@ -298,17 +292,7 @@ impl Driver {
             }
             Request::Operate { saga, revision, order, pending } => {
                 self.pending.insert(number, pending);
-                // The next sweep counts the parked sagas again.
-                if saga.is_parked() {
-                    self.search.sweep_soon();
-                }
                 self.step(Input::Operate { request: number, saga, revision, order });
-            }
-            Request::GetDriven { id, revision, driven } => {
-                if let Some(saga) = self.coordinator.driven(&id, revision) {
-                    // The client may have left.
-                    let _ = driven.send(saga.clone());
-                }
             }
             Request::Refresh(done) => match &mut self.refreshing {
                 Some(waiting) => waiting.push(done),
@@ -336,8 +320,10 @@ impl Driver {
         self.search.begin_search();
         let record_store = self.sagas.record_store.clone();
         let turns = self.turns();
-        self.tasks
-            .spawn(async move { Event::Due(sweep::due(&*record_store, &turns).await.unwrap_or_default()) });
+        let room = self.coordinator.room(self.clock.now());
+        self.tasks.spawn(async move {
+            Event::Due(sweep::due(&*record_store, &turns, &room).await.unwrap_or_default())
+        });
     }
 
     /// Reads the records of further sagas that need a driver, as far as this one can take them.
@@ -452,21 +438,21 @@ impl Driver {
                     self.search.sweep_soon();
                 }
                 if let Some(entries) = entries {
-                    let ids = self.search.on_swept(entries, &self.turns(), |id| self.coordinator.drives(id));
-                    self.step(Input::Driven { ids });
+                    self.search.on_swept(entries, &self.turns(), |id| self.coordinator.drives(id));
                 }
             }
-            Event::Due(due) => {
-                self.search.on_searched(due, self.turns().now_ms, |id| self.coordinator.drives(id));
+            Event::Due(due) => self.search.on_searched(due, self.turns().now_ms),
+            Event::Census(census) => {
+                self.search.on_census(census);
+                self.count();
             }
             Event::Listed(entry, found) => {
-                self.search.on_read(&entry);
                 match found {
-                    Ok(found) => found
-                        .into_iter()
-                        .for_each(|(saga, revision)| self.step(Input::Orphan { saga, revision })),
+                    Ok(Some((saga, revision))) => self.step(Input::Orphan { saga, revision }),
+                    Ok(None) => {}
                     Err(error) => tracing::debug!(key = entry.key, %error, "cannot take a saga yet"),
                 }
+                self.search.on_read(&entry, self.coordinator.drives(id_of(&entry)));
             }
         }
     }
@@ -499,19 +485,24 @@ impl Driver {
 
     fn count(&mut self) {
         let late = self.coordinator.count_late(self.clock.now()) + self.search.late();
-        self.sagas.counters.late.store(late as u64, Ordering::Relaxed);
-        let (driven, stuck) = self.coordinator.counts();
-        self.sagas.counters.driven.store(driven as u64, Ordering::Relaxed);
-        self.sagas.counters.stuck.store((stuck + self.search.parked) as u64, Ordering::Relaxed);
-        self.sagas.counters.restored.store(self.search.restored as u64, Ordering::Relaxed);
+        let (driven, unlisted) = self.coordinator.counts();
+        let census = self.search.census;
+
+        let counters = &self.sagas.counters;
+        counters.late.store(late as u64, Ordering::Relaxed);
+        counters.driven.store(driven as u64, Ordering::Relaxed);
+        counters.stuck.store((census.stuck + unlisted) as u64, Ordering::Relaxed);
+        counters.restored.store(census.restored as u64, Ordering::Relaxed);
+        counters.late_instances.store(census.late_instances as u64, Ordering::Relaxed);
     }
 
     /// Starts a round of maintenance. Returns true if this node has had no sagas for a while.
     fn on_round(&mut self) -> bool {
         self.clock.adjust();
         let replies = self.coordinator.replies();
-        let is_idle =
-            self.coordinator.is_idle() && self.search.parked + self.search.late() == 0 && replies.is_empty();
+        let is_idle = self.coordinator.is_idle()
+            && self.search.census.read + self.search.late() == 0
+            && replies.is_empty();
         self.idle_rounds = if is_idle { self.idle_rounds + 1 } else { 0 };
         self.share_replies(replies);
         self.count();
@@ -536,6 +527,11 @@ impl Driver {
                 let entries = if is_sweep { sweep::driven(&*record_store).await.ok() } else { None };
                 Event::Maintained(entries, sweep::drivers(&*record_store).await)
             });
+        }
+        if self.search.begin_census() {
+            let record_store = self.sagas.record_store.clone();
+            let turns = self.turns();
+            self.tasks.spawn(async move { Event::Census(sweep::census(&*record_store, &turns).await.ok()) });
         }
         self.idle_rounds > IDLE_ROUNDS_MAX
     }
