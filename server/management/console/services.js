@@ -62,12 +62,15 @@ function badge(status, needsOperator) {
   return cell;
 }
 
+/** How many sagas the table shows. */
+const LISTED = 100;
+
 async function listSagas() {
   const text = /** @type {HTMLInputElement} */ (find("text")).value;
   const status = /** @type {HTMLSelectElement} */ (find("status")).value;
   const filter = status === "needs_operator" ? "&needs_operator" : status && `&status=${status}`;
   const own = ++searches;
-  const { sagas, next } = await call(`/v1/sagas?limit=100&search=${encodeURIComponent(text)}${filter}`);
+  const { sagas, next } = await call(`/v1/sagas?limit=${LISTED}&search=${encodeURIComponent(text)}${filter}`);
   if (own !== searches) return;
   const rows = sagas.map((/** @type {Saga} */ saga) => {
     const remark = saga.paused ? "paused" : saga.needs_operator ?? saga.repeated_because ?? saga.reason ?? "";
@@ -75,16 +78,17 @@ async function listSagas() {
     shown.children[2].replaceWith(badge(saga.status, !!saga.needs_operator));
     return keyed(saga.id, shown);
   });
-  fill("sagas", rows, 5, "There are no such sagas.");
-  find("no-sagas").textContent = next ? `These are the first ${rows.length}. Search for others.` : "";
+  fill("sagas", rows, 5, next ? "None was found so far." : "There are no such sagas.");
+  const early = "The search stopped early, because there are many sagas. An exact id is always found; `quorate saga list` searches all of them.";
+  find("no-sagas").textContent = !next ? "" : rows.length < LISTED ? early : `These are the first ${rows.length}. Search for others.`;
   await showCauses();
 }
 
 /** Says why sagas need an operator, with the most frequent cause first. */
 async function showCauses() {
-  const { groups } = await call("/v1/sagas?count&needs_operator");
+  const { groups, next } = await call("/v1/sagas?count&needs_operator");
   update(find("causes"), ...groups.map((/** @type {Cause} */ cause) => {
-    const text = `${count(cause.count)} of ${cause.definition} need an operator: ${cause.because} `;
+    const text = `${next ? "At least " : ""}${count(cause.count)} of ${cause.definition} need an operator: ${cause.because} `;
     // The last group can have several reasons.
     const retry = cause.because?.startsWith("(") ? [] : [button("Call all again", () => retryAll(cause))];
     return keyed([cause.definition, cause.step, cause.because], html("li", text, ...retry));

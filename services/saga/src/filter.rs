@@ -1,7 +1,7 @@
 //! Selects sagas for lists, and for operations on many of them at once.
 
 use crate::json::Json;
-use crate::keys::{ENDED, RUNNING};
+use crate::keys::{ENDED, RUNNING, STUCK};
 use crate::record::{Saga, Status};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -35,7 +35,8 @@ pub struct Filter {
     pub because: Option<String>,
     /// It was created before this Unix time.
     pub created_before_ms: Option<u64>,
-    /// A substring of the id, of a lock, or of a value in the input, such as an order number.
+    /// A substring of the id, of a lock, or of a value in the input, such as an order number. The saga with exactly
+    /// this id comes first in a list.
     pub search: Option<String>,
 }
 
@@ -61,13 +62,14 @@ impl Filter {
             })
     }
 
-    /// The keys that can contain such sagas, in the order of lists.
+    /// The keys that can contain or list such sagas, in the order of lists.
     pub(crate) fn prefixes(&self) -> &'static [&'static str] {
         match self.status {
+            _ if self.needs_operator => &[STUCK],
             Some(Status::Running | Status::Compensating) => &[RUNNING],
             Some(Status::Completed | Status::Compensated) => &[ENDED],
             // One that has ended is at no step.
-            None if self.is_active || self.needs_operator || self.step.is_some() => &[RUNNING],
+            None if self.is_active || self.step.is_some() => &[RUNNING],
             None => &[RUNNING, ENDED],
         }
     }

@@ -194,6 +194,37 @@ async fn many_sagas_are_found_and_changed_in_pages() {
 }
 
 #[tokio::test]
+async fn an_id_and_a_stuck_saga_are_found_behind_any_number_of_others() {
+    let (address, _) = service().await;
+    let record_store = MemoryRecordStore::default();
+    let other =
+        |number| Write::Put { key: running_key(&format!("a{number}")), value: Bytes::new(), lease: None };
+    record_store.apply(Commit { conditions: Vec::new(), writes: (0..21_000).map(other).collect() });
+    let sagas = sagas(record_store, address, "broken").await;
+    for id in ["t1", "t10"] {
+        sagas.begin("trip", Some(id.to_owned()), city("Oslo"), None, None).await.unwrap();
+    }
+
+    let by_id = Filter { search: Some("t1".to_owned()), ..Filter::default() };
+    let mut pages = Vec::new();
+    let mut next = Some(String::new());
+    while let Some(after) = next {
+        let found = sagas.list(&by_id, &Page { after, limit: 1 }, |saga| saga.id).await.unwrap();
+        pages.push(found.items);
+        next = found.next;
+    }
+    assert_eq!(pages, [["t1"], ["t10"]]);
+
+    let stuck = Filter { needs_operator: true, ..Filter::default() };
+    let both = async {
+        while list(&sagas, &stuck).await.len() < 2 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(WAIT.unwrap(), both).await.unwrap();
+}
+
+#[tokio::test]
 async fn an_event_that_arrives_twice_starts_one_saga() {
     let (address, calls) = service().await;
     let sagas = sagas(MemoryRecordStore::default(), address, "flights").await;

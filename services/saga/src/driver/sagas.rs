@@ -13,10 +13,12 @@ use crate::driver::crashes::Crashes;
 use crate::driver::credentials::{CredentialsFile, HostPattern, Team};
 use crate::driver::rights::{Client, Right};
 use crate::driver::sweep::record_of;
+use crate::index::id_of;
 use crate::json::Json;
-use crate::{Filter, Order, Origin, Refusal, Saga, Summary};
+use crate::keys::STUCK;
+use crate::{Filter, Order, Origin, Refusal, Saga, Summary, is_valid_id, running_key};
 use engine::{Engine, Pending, Request, Saved, find};
-use quorate_record_store::{Freshness, RecordStore, RecordStoreError};
+use quorate_record_store::{Entry, Freshness, RecordStore, RecordStoreError};
 use quorate_trace::Tracer;
 use quorate_types::TraceContext;
 use std::collections::BTreeMap;
@@ -42,6 +44,8 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(4);
 const PAGE_LEN: usize = 500;
 /// Maximum number of records read for one page of a list. So a request ends soon, however many sagas there are.
 const READ_MAX: usize = 20_000;
+/// A record that the index lists needs a read of its own, which counts for this many.
+const LOOKUP_COST: usize = 10;
 /// A page also ends when its records have this size.
 const READ_LEN_MAX_BYTES: usize = 16 << 20;
 /// The memory for the records and orders that one request changes at the same time.
@@ -400,7 +404,7 @@ impl Sagas {
     }
 
     /// A page of the selected sagas, first those that have not ended. The list can be slightly old, and shorter than
-    /// its limit although there are more.
+    /// its limit although there are more. Only [`Found::next`] says whether the search is complete.
     ///
     /// # Errors
     /// [`SagaError::RecordStore`] and [`SagaError::UnknownPage`].
@@ -410,46 +414,58 @@ impl Sagas {
         page: &Page,
         mut item: impl FnMut(Saga) -> T,
     ) -> Result<Found<T>, SagaError> {
+        let prefixes = filter.prefixes();
+        let mut last = if page.after.is_empty() { prefixes[0].to_owned() } else { page.after.clone() };
+        let first =
+            prefixes.iter().position(|prefix| last.starts_with(prefix)).ok_or(SagaError::UnknownPage)?;
+
+        let mut readable = BTreeMap::new();
+        let mut is_listed = |saga: &Saga| {
+            let may_read = || self.client.may(Right::Read, &saga.definition);
+            *readable.entry(saga.definition.clone()).or_insert_with(may_read) && filter.selects(saga)
+        };
+
+        // An id is looked up, because a page covers only a part of many sagas.
         let mut items = Vec::new();
+        let exact_id = filter.search.as_deref().filter(|text| is_valid_id(text));
+        if let Some(id) = exact_id.filter(|_| page.after.is_empty()) {
+            items.extend(self.get(id).await?.filter(&mut is_listed).map(&mut item));
+        }
+
         let mut read = 0;
         let mut read_len_bytes = 0;
-        let mut prefixes = filter.prefixes();
-        while let [first, rest @ ..] = prefixes
-            && !page.after.is_empty()
-            && !page.after.starts_with(first)
-        {
-            prefixes = rest;
-        }
-        if prefixes.is_empty() {
-            return Err(SagaError::UnknownPage);
-        }
-        let mut readable = BTreeMap::new();
-        let mut may_read = |name: &String| {
-            *readable.entry(name.clone()).or_insert_with(|| self.client.may(Right::Read, name))
-        };
-        let mut last = page.after.clone();
-        for prefix in prefixes {
+        for prefix in &prefixes[first..] {
             loop {
                 let after = if last.starts_with(prefix) { &last } else { "" };
                 let entries = self.record_store.scan(prefix, after, PAGE_LEN, Freshness::Local).await?;
                 if entries.is_empty() {
                     break;
                 }
+
                 for entry in entries {
-                    let saga =
-                        record_of(&entry).filter(|saga| may_read(&saga.definition) && filter.selects(saga));
-                    let is_long = read == READ_MAX || read_len_bytes > READ_LEN_MAX_BYTES;
+                    let indexed = if *prefix == STUCK { self.running(id_of(&entry)).await? } else { None };
+                    let record = indexed.as_ref().unwrap_or(&entry);
+                    let saga = record_of(record).filter(|saga| exact_id != Some(&saga.id) && is_listed(saga));
+                    let is_long = read >= READ_MAX || read_len_bytes > READ_LEN_MAX_BYTES;
                     if is_long || (saga.is_some() && items.len() == page.limit) {
                         return Ok(Found { items, next: Some(last) });
                     }
-                    read += 1;
-                    read_len_bytes += entry.value.len();
+
+                    read += if *prefix == STUCK { LOOKUP_COST } else { 1 };
+                    read_len_bytes += record.value.len();
                     items.extend(saga.map(&mut item));
                     last = entry.key;
                 }
             }
         }
         Ok(Found { items, next: None })
+    }
+
+    /// The record of a saga that has not ended, from the node's own data.
+    async fn running(&self, id: &str) -> Result<Option<Entry>, RecordStoreError> {
+        let key = running_key(id);
+        let first = self.record_store.scan(&key, "", 1, Freshness::Local).await?.pop();
+        Ok(first.filter(|entry| entry.key == key))
     }
 
     /// Counts the selected sagas after the key `after`. Returns where to continue, if there are more.

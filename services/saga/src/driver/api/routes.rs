@@ -58,7 +58,11 @@ const fn selection(other: Parameter) -> [Parameter; 10] {
         Parameter::query("needs_operator", Values::Flag, "Only sagas that need an operator"),
         Parameter::query("because", Values::Text, "Only sagas whose reason contains this"),
         Parameter::query("older_than_s", Values::From(0), "Only sagas that are this old"),
-        Parameter::query("search", Values::Text, "Only sagas that contain this"),
+        Parameter::query(
+            "search",
+            Values::Text,
+            "Only sagas that contain this; the one with this id comes first",
+        ),
         Parameter::query("after", Values::Text, "The `next` of the previous page"),
         Parameter::query("limit", Values::Between(1, 1_000), "The size of a page; by default 100"),
     ]
