@@ -1,7 +1,7 @@
 //! Publishes the calls of steps to Kafka topics and Redis streams.
 
 use crate::driver::credentials::Credentials;
-use crate::{CallResult, Json, ServiceCall};
+use crate::{CallResult, Json, Operation, ServiceCall};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use quorate_relay::{Aggregate, Event, Format, Outcome, Target};
 use quorate_types::Lock;
@@ -59,11 +59,13 @@ impl Brokers {
     ) -> Result<CallResult, String> {
         let target = self.target(&call.url, credentials)?;
         let declared = headers.extract_if(.., |(name, _)| name == "type").last();
+        let kind = declared.map_or_else(|| call.step.clone(), |(_, kind)| kind);
         let event = Event {
             seq: 0,
             id: call.idempotency_key.clone(),
             aggregate: Aggregate { kind: "saga".to_owned(), id: call.saga.clone() },
-            kind: declared.map_or_else(|| call.step.clone(), |(_, kind)| kind),
+            // A receiver that looks only at the type must not take the undo for another action.
+            kind: if call.operation == Operation::Action { kind } else { format!("{kind}.undo") },
             payload: call.body.as_ref().map(ToString::to_string),
             format: Format::Json,
             traceparent: call.traceparent.clone(),
