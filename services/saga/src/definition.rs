@@ -1,5 +1,6 @@
 //! Definitions of sagas. They are data, and checked before any saga uses them.
 
+mod comparison;
 mod conditions;
 mod requests;
 mod waits;
@@ -243,6 +244,11 @@ pub enum StepProblem {
          {{ check.risk = \"high\" }}"
     )]
     Condition,
+    #[error(
+        "{0:?} is no comparison: use <, <=, > or >= with one number, or == or != with a number or a text. For exactly this \
+         text, write \"=={0}\""
+    )]
+    Comparison(String),
     #[error("`timeout_ms` must be from 1 to {TIMEOUT_MAX_MS}")]
     Timeout,
     #[error(
@@ -313,6 +319,8 @@ impl Definition {
     /// The first placeholder without a value, and the step that needs it.
     pub(crate) fn check_value(&self, first: usize, root: &str, value: &Json) -> Result<(), String> {
         let scope = template::SingleRoot { root, value };
+        self.steps[first..].iter().try_for_each(|step| step.check_compared(&scope, root))?;
+
         let may_run = |step: &&Step| !step.is_skipped(&scope, &|name| name == root);
         self.steps[first..].iter().filter(may_run).try_for_each(|step| {
             let urls = std::iter::once(&step.call).chain(&step.undo);
@@ -630,6 +638,10 @@ mod tests {
         check("kind = 'pivot'\nunless = { 'a.refused' = true }", None);
         check("kind = 'pivot'\nbody = '{a.id}'", Some(StepProblem::MayBeSkipped("a".to_owned())));
         check("kind = 'pivot'\nwhen = { b.id = 1 }", Some(StepProblem::UnknownPlaceholder("b".to_owned())));
+        check(
+            "kind = 'pivot'\nwhen = { input.n = ['>1', '=>2'] }",
+            Some(StepProblem::Comparison("=>2".to_owned())),
+        );
         for pattern in ["a.id = []", "a = {}", "a.id = [[1]]", "'{a.id}' = 1"] {
             check(&format!("kind = 'pivot'\nwhen = {{ {pattern} }}"), Some(StepProblem::Condition));
         }

@@ -3,12 +3,13 @@
 //! **Invariant.** A request uses the result of a step with a condition only if it has the same condition. So no
 //! placeholder refers to a step that was skipped.
 
+use super::comparison::Comparison;
 use super::{Step, StepProblem, check_paths};
 use crate::json::Json;
 use crate::template::{Scope, root_of};
 use serde_json::{Map, Value};
 
-/// Each path must have one of its values: `{ check.risk = ["medium", "high"], input.gift = true }`.
+/// Each path must have one of its values: `{ check.risk = ["medium", "high"], input.amount = ">100" }`.
 pub type Pattern = Map<String, Value>;
 
 /// The paths of a pattern, with the values that each may have. In TOML, a key with dots is a nested table.
@@ -28,9 +29,17 @@ fn tests_of(pattern: &Pattern) -> Vec<(String, &[Value])> {
     tests
 }
 
+/// Whether a value is the expected one. `None` if that is a comparison with a value of another type.
+fn matches(found: &Json, expected: &Value) -> Option<bool> {
+    match expected.as_str().and_then(Comparison::parse) {
+        Some(comparison) => comparison.holds(found),
+        None => Some(*found == Json::from(expected.clone())),
+    }
+}
+
 /// A path without a value passes no test.
 fn passes((path, values): &(String, &[Value]), scope: &impl Scope) -> bool {
-    scope.find(path).is_some_and(|found| values.iter().any(|value| *found == Json::from(value.clone())))
+    scope.find(path).is_some_and(|found| values.iter().any(|value| matches(found, value) == Some(true)))
 }
 
 impl Step {
@@ -54,6 +63,25 @@ impl Step {
         paths.filter(|path| root_of(path) == root).find(|path| scope.find(path).is_none())
     }
 
+    /// Checks that the values in `root` can be compared. Otherwise, an amount such as "1,000" would skip a review.
+    pub(super) fn check_compared(&self, scope: &impl Scope, root: &str) -> Result<(), String> {
+        for (path, values) in tests_of(&self.when).iter().chain(&tests_of(&self.unless)) {
+            let Some(found) = scope.find(path).filter(|found| root_of(path) == root && !found.is_null())
+            else {
+                continue;
+            };
+
+            let results: Vec<Option<bool>> = values.iter().map(|value| matches(found, value)).collect();
+            if results.contains(&None) && !results.contains(&Some(true)) {
+                return Err(format!(
+                    "{path} has the wrong type for the comparison in the step {}",
+                    self.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
     /// Whether it has a result whenever the `later` step runs.
     pub(super) fn runs_with(&self, later: &Step) -> bool {
         !self.has_condition() || (self.when == later.when && self.unless == later.unless)
@@ -65,6 +93,12 @@ impl Step {
         for (path, values) in tests_of(&self.when).iter().chain(&tests_of(&self.unless)) {
             if values.is_empty() || !values.iter().all(is_plain) || path.contains(['{', '}']) {
                 return Err(StepProblem::Condition);
+            }
+
+            let mut comparisons =
+                values.iter().filter_map(Value::as_str).filter(|text| Comparison::is_meant(text));
+            if let Some(wrong) = comparisons.find(|text| Comparison::parse(text).is_none()) {
+                return Err(StepProblem::Comparison(wrong.to_owned()));
             }
             check_paths(&[path], &known)?;
         }

@@ -289,3 +289,16 @@ fn an_early_refusal_counts_although_its_step_would_be_skipped() {
     node.respond(200);
     assert_eq!(node.status(), Status::Compensating);
 }
+
+#[test]
+fn a_condition_compares_numbers_and_refuses_other_values() {
+    let steps = ["name = 'review'; kind = 'wait'; signal = true; when = { input.amount = '>100' }"];
+    for (amount, expect) in
+        [(json!(500), Some(Status::Running)), (json!(100), Some(Status::Completed)), (json!("1,000"), None)]
+    {
+        let record_store = MemoryRecordStore::default();
+        let mut node = trip(&record_store, "", &steps);
+        node.start(Json::Object([("amount".to_owned(), amount)].into()));
+        assert_eq!(node.record("t").map(|(saga, _)| saga.status), expect, "{:?}", node.refusal);
+    }
+}
