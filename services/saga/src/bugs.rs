@@ -10,5 +10,6 @@ quorate_types::bugs! {
     KEY_PER_ATTEMPT, "key-per-attempt", "Each attempt of a step has an idempotency key of its own.";
     RETRY_IS_FIRST_ATTEMPT, "retry-is-first-attempt", "Each retry of a saga counts for the breaker of all sagas.";
     STORED_AS_UNREACHED, "stored-as-unreached", "A saga that waits in the store forgets that its service may have got a call.";
+    FAILED_STEP_NOT_UNDONE, "failed-step-not-undone", "A step that has used up its attempts counts as never called.";
     LOCK_IGNORED, "lock-ignored", "A saga starts although another one holds its lock.";
 }

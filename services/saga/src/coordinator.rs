@@ -394,6 +394,9 @@ impl Coordinator {
         let Some(live) = self.sagas.get_mut(id) else { return };
         self.focus.on(&live.saga);
         let is_changed = live.on_failure(unknown, now);
+        if live.give_up(&unknown.why, now) {
+            return self.save(now, id, out);
+        }
 
         let pause = live.pause(unknown, &mut self.rng);
         live.not_before = now + pause;

@@ -25,6 +25,7 @@ const LOCKS_MAX: usize = 8;
 const NAME_LEN_MAX_BYTES: usize = 64;
 const TIMEOUT_DEFAULT_MS: u64 = 3_000;
 const TIMEOUT_MAX_MS: u64 = 120_000;
+const ATTEMPTS_MAX: u32 = 100;
 /// A year.
 const WAIT_MAX_S: u64 = 365 * 24 * 60 * 60;
 const RETENTION_DEFAULT_S: u64 = 24 * 60 * 60;
@@ -150,6 +151,9 @@ pub struct Step {
     /// How long to wait for a response before the next attempt.
     #[serde(default = "timeout_default_ms")]
     pub timeout_ms: u64,
+    /// After this many attempts without an outcome, the saga is undone, and so is this step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempts_max: Option<u32>,
     /// Whether it runs at the same time as the step before it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub parallel: bool,
@@ -251,6 +255,11 @@ pub enum StepProblem {
     Comparison(String),
     #[error("`timeout_ms` must be from 1 to {TIMEOUT_MAX_MS}")]
     Timeout,
+    #[error(
+        "`attempts_max` must be from 1 to {ATTEMPTS_MAX}, in a step before the pivot that does not wait. Its `undo` cannot \
+         use its result, because there may be none"
+    )]
+    Attempts,
     #[error(
         "a step with kind = \"wait\" calls nobody, and has `signal = true`, `replies` or a time. The time is either `wait_s` \
          with 1 to {WAIT_MAX_S} seconds or a placeholder, or `wait_until` with a placeholder. A step with a call can have \
@@ -364,8 +373,11 @@ impl Definition {
     pub(crate) fn can_run_ahead(&self, at: usize) -> bool {
         let is_short = |step: &Step| step.timeout_ms <= TIMEOUT_DEFAULT_MS;
         // Another node must know since when a step has waited, and which ones were called at the same time, or
-        // not at all.
-        if self.steps.iter().any(|step| step.waits() || step.parallel || step.has_condition()) {
+        // not at all. It can give up a step only if no later one was called.
+        let needs_records = |step: &Step| {
+            step.waits() || step.parallel || step.has_condition() || step.attempts_max.is_some()
+        };
+        if self.steps.iter().any(needs_records) {
             return false;
         }
         at >= self.pivot() || (self.deadline().is_none() && self.steps[..self.pivot()].iter().all(is_short))
@@ -448,6 +460,14 @@ impl Definition {
         self.check_wait(position)?;
         if step.timeout_ms == 0 || step.timeout_ms > TIMEOUT_MAX_MS {
             return Err(StepProblem::Timeout);
+        }
+        if let Some(attempts) = step.attempts_max {
+            let is_possible = (1..=ATTEMPTS_MAX).contains(&attempts) && position < pivot && !step.waits();
+            let uses_result = step.check_undo(|path| template::root_of(path) != step.name)
+                == Err(StepProblem::UnknownPlaceholder(step.name.clone()));
+            if !is_possible || uses_result {
+                return Err(StepProblem::Attempts);
+            }
         }
         if step.parallel
             && (position == 0 || position >= pivot || earlier[position - 1].waits() || step.waits())
@@ -556,6 +576,9 @@ mod tests {
         let refuses = "kind = \"retriable\"\nrefusals = [\"409\"]";
         check(&[("a", refuses)], Some(StepProblem::RefusalAfterPivot));
         check(&[("a", "kind = \"pivot\"\nrefusals = [\"402\"]")], None);
+        check(&[("a", &format!("{undo}\nattempts_max = 3"))], None);
+        check(&[("a", "kind = 'pivot'\nattempts_max = 3")], Some(StepProblem::Attempts));
+        check(&[("a", "undo = 'http://a/{a.id}'\nattempts_max = 3")], Some(StepProblem::Attempts));
         check(&[("a", "kind = 'pivot'\nrefusals = ['sold out']")], Some(StepProblem::Refusal));
         check(&[("a", "kind = \"pivot\"\ntimeout_ms = 0")], Some(StepProblem::Timeout));
     }

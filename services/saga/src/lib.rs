@@ -8,7 +8,7 @@
 //! **Invariants.**
 //! - A step is called only after the record says that it was started.
 //! - Nothing is undone before the outcome of every started step is known. Until then, the step is called again with the
-//!   same idempotency key.
+//!   same idempotency key. Only a step with `attempts_max` is undone without its outcome.
 //! - From the pivot on, a saga only goes forward, unless the pivot itself is refused.
 //! - A change is saved only over the version of the record that it was made from. So a node that lost a saga to another
 //!   one can change it no more.

@@ -252,7 +252,7 @@ impl Saga {
     #[must_use]
     pub fn current_step(&self) -> Option<&StepRecord> {
         let is_called = |step: &&StepRecord| step.state == StepState::Started;
-        let is_being_undone = |step: &&StepRecord| step.state == StepState::Done && step.undo_attempts > 0;
+        let is_being_undone = |step: &&StepRecord| step.state.needs_undo() && step.undo_attempts > 0;
         self.steps.iter().find(is_called).or_else(|| self.steps.iter().rev().find(is_being_undone))
     }
 
@@ -362,8 +362,7 @@ impl Saga {
         if self.status != Status::Compensating {
             return None;
         }
-        let undo =
-            |at: &usize| self.steps[*at].state == StepState::Done && definition.steps[*at].undo.is_some();
+        let undo = |at: &usize| self.steps[*at].state.needs_undo() && definition.steps[*at].undo.is_some();
         (0..self.steps.len()).rev().find(undo).map(|at| (at, Operation::Compensation))
     }
 
@@ -385,7 +384,7 @@ impl Saga {
                 step.result = result;
             }
             Operation::Compensation => {
-                assert_eq!(step.state, StepState::Done, "only what was done is undone");
+                assert!(step.state.needs_undo(), "only what may have been done is undone");
                 step.state = StepState::Undone;
                 step.undone_at_ms = Some(at_ms);
             }
@@ -396,7 +395,25 @@ impl Saga {
     /// A service has refused an action, so all earlier steps are undone.
     pub(crate) fn on_refused(&mut self, definition: &Definition, at: usize, why: &str, at_ms: u64) {
         // A service responds to a repeated call as it did to the first one. So no driver ever came further.
-        self.fail_step(definition, at, format!("{} refused: {why}", self.steps[at].name), at_ms);
+        let why = format!("{} refused: {why}", self.steps[at].name);
+        self.fail_step(definition, at, StepState::Refused, why, at_ms);
+    }
+
+    /// An action has used up its attempts. `is_unreached`: its service certainly got none of them.
+    pub(crate) fn give_up(
+        &mut self,
+        definition: &Definition,
+        at: usize,
+        why: &str,
+        is_unreached: bool,
+        at_ms: u64,
+    ) {
+        assert!(at < definition.pivot() && !self.may_be_ahead(), "its pivot may have succeeded");
+        let mut state = if is_unreached { StepState::Planned } else { StepState::Failed };
+        bug!(FAILED_STEP_NOT_UNDONE, state = StepState::Planned);
+
+        let why = format!("{} has no attempt left: {why}", self.steps[at].name);
+        self.fail_step(definition, at, state, why, at_ms);
     }
 
     /// An operator says that the started step did not happen, and that the steps in `undone` were undone by hand. The
@@ -417,15 +434,18 @@ impl Saga {
             (self.steps[position].state, self.steps[position].undone_at_ms) =
                 (StepState::Undone, Some(at_ms));
         }
-        self.fail_step(definition, at, format!("{} did not happen: {why}", self.steps[at].name), at_ms);
+        let why = format!("{} did not happen: {why}", self.steps[at].name);
+        self.fail_step(definition, at, StepState::Refused, why, at_ms);
         Ok(())
     }
 
-    fn fail_step(&mut self, definition: &Definition, at: usize, why: String, at_ms: u64) {
+    fn fail_step(&mut self, definition: &Definition, at: usize, state: StepState, why: String, at_ms: u64) {
         let step = &mut self.steps[at];
         assert_eq!(step.state, StepState::Started, "only a started step can fail");
-        step.state = StepState::Refused;
-        step.ended_at_ms = Some(at_ms);
+        step.state = state;
+        // A step whose outcome is unknown has no end.
+        step.ended_at_ms = (state == StepState::Refused).then_some(at_ms);
+
         self.reason.get_or_insert(why);
         self.status = Status::Compensating;
         self.plan_later_steps();

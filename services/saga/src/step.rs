@@ -49,7 +49,16 @@ pub enum StepState {
     Skipped,
     /// The service refused. There is nothing to undo.
     Refused,
+    /// It had no outcome in all of its attempts. It may have had an effect, so it is undone.
+    Failed,
     Undone,
+}
+
+impl StepState {
+    /// Whether its `undo` must be called if the saga is undone.
+    pub(crate) fn needs_undo(self) -> bool {
+        matches!(self, StepState::Done | StepState::Failed)
+    }
 }
 
 fn is_zero(number: &u32) -> bool {

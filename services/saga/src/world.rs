@@ -41,6 +41,8 @@ const PARALLEL: u64 = 20_000;
 const WAITING: u64 = 30_000;
 /// From this seed on, the payment service is down for seconds, so that retries wait in the store.
 const OUTAGES: u64 = 40_000;
+/// From this seed on, a reservation has two attempts, and a saga that is undone tells the order service.
+const LIMITED: u64 = 50_000;
 const NODES: usize = 3;
 const SAGAS: usize = 6;
 const START: Time = Time::from_millis(1_000_000);
@@ -73,8 +75,8 @@ const ORDER: &str = r#"
     timeout_ms = 500
 "#;
 
-static DEFINITIONS: LazyLock<[Definition; 4]> = LazyLock::new(|| {
-    [ORDER, &express(), &bundle(), &delayed()].map(|text| Definition::parse(text).expect("valid"))
+static DEFINITIONS: LazyLock<[Definition; 5]> = LazyLock::new(|| {
+    [ORDER, &express(), &bundle(), &delayed(), &limited()].map(|text| Definition::parse(text).expect("valid"))
 });
 
 /// A definition without a deadline, so that drivers save less.
@@ -100,6 +102,12 @@ fn bundle() -> String {
 fn delayed() -> String {
     let timer = "name = \"think\"\nkind = \"wait\"\nwait_s = 1\n[[step]]\nname = \"charge\"\nsignal = true\nwait_s = 2";
     ORDER.replace("name = \"charge\"", timer).replace("= 1000", "= 3000").replace("\"order\"", "\"delayed\"")
+}
+
+/// A definition with a limit on attempts, and a step for its failure.
+fn limited() -> String {
+    let text = express().replace("\"express\"", "\"limited\"");
+    text.replace("{reserve.id}/cancel\"", "cancel\"\nattempts_max = 2")
 }
 
 /// The requests of operators have numbers from here on.
@@ -169,6 +177,7 @@ struct World {
     is_parallel: bool,
     is_waiting: bool,
     has_outages: bool,
+    is_limited: bool,
     /// Sagas of which clients know that they were saved.
     acknowledged: BTreeSet<usize>,
 }
@@ -190,7 +199,8 @@ impl World {
             refuses: seed.is_multiple_of(4),
             is_parallel: (PARALLEL..WAITING).contains(&seed),
             is_waiting: (WAITING..OUTAGES).contains(&seed),
-            has_outages: seed >= OUTAGES,
+            has_outages: (OUTAGES..LIMITED).contains(&seed),
+            is_limited: seed >= LIMITED,
             acknowledged: BTreeSet::new(),
         };
         for node in 0..NODES {
@@ -371,6 +381,7 @@ impl World {
         let definition = match saga {
             _ if self.is_parallel => "bundle",
             _ if self.is_waiting => "delayed",
+            _ if self.is_limited => "limited",
             saga if saga.is_multiple_of(3) => "order",
             _ => "express",
         };
@@ -575,16 +586,23 @@ fn simulate(seed: u64) {
 
 #[test]
 fn every_saga_happens_completely_or_not_at_all() {
-    let others =
-        [DECLARED, PARALLEL, WAITING, OUTAGES].into_iter().flat_map(|first| first..first + scaled(SEEDS));
+    let others = [DECLARED, PARALLEL, WAITING, OUTAGES, LIMITED]
+        .into_iter()
+        .flat_map(|first| first..first + scaled(SEEDS));
     seeds(SEEDS).chain(FOUND).chain(others).for_each(simulate);
 }
 
 #[test]
 fn every_injected_bug_is_found() {
-    // The first bug only delays sagas. The tests in `coordinator/overload.rs` find it.
-    let others = [bugs::RETRY_IS_FIRST_ATTEMPT, bugs::STORED_AS_UNREACHED];
-    let harmful: Vec<_> = bugs::ALL.iter().copied().filter(|bug| !others.contains(bug)).collect();
-    assert_eq!(missed(&harmful, 10 * SEEDS, simulate), []);
-    assert_eq!(missed(&others[1..], 10 * SEEDS, |seed| simulate(OUTAGES + seed)), []);
+    // Each of these needs the seeds with its situation.
+    let special = [(bugs::STORED_AS_UNREACHED, OUTAGES), (bugs::FAILED_STEP_NOT_UNDONE, LIMITED)];
+    for (bug, first) in special {
+        assert_eq!(missed(&[bug], 10 * SEEDS, |seed| simulate(first + seed)), []);
+    }
+
+    // That bug only delays sagas. The tests in `coordinator/overload.rs` find it.
+    let mut others = bugs::ALL.to_vec();
+    others
+        .retain(|bug| *bug != bugs::RETRY_IS_FIRST_ATTEMPT && special.iter().all(|(other, _)| other != bug));
+    assert_eq!(missed(&others, 10 * SEEDS, simulate), []);
 }

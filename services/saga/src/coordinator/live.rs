@@ -265,6 +265,26 @@ impl ActiveSaga {
         true
     }
 
+    /// The limit for the attempts of the current call. A restored saga has none: it may have ended after the backup.
+    pub(super) fn attempts_max(&self) -> Option<u32> {
+        let (at, operation) = self.saga.next(&self.definition)?;
+        let may_give_up =
+            operation == Operation::Action && !self.saga.was_restored && !self.saga.may_be_ahead();
+        self.definition.steps[at].attempts_max.filter(|_| may_give_up)
+    }
+
+    /// Begins to undo the saga if the current call has used up its attempts. Returns whether it has.
+    pub(super) fn give_up(&mut self, why: &str, now: Time) -> bool {
+        if self.attempts_max().is_none_or(|attempts| self.saga.failures.count < attempts) {
+            return false;
+        }
+
+        let (at, _) = self.saga.next(&self.definition).expect("a call has failed");
+        self.saga.give_up(&self.definition, at, why, self.is_unreached(), unix_ms(now));
+        self.on_outcome();
+        true
+    }
+
     /// When to continue, if it is too early now.
     pub(super) fn pauses_until(&mut self, now: Time) -> Option<Time> {
         if now < self.refused_until {

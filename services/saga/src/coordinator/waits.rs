@@ -96,8 +96,14 @@ impl ActiveSaga {
         let Some((at, operation)) = self.saga.next(&self.definition) else { return };
         let deadline_ms = self.deadline().map(unix_ms);
         let due_ms = unix_ms(self.not_before.max(now));
-        self.saga.waiting = Some(Waiting { until_ms: deadline_ms });
 
+        // So is a pause before one of a limited number of attempts. The saga must end although its service is down.
+        if self.attempts_max().is_some() && self.not_before > now {
+            self.saga.waiting = Some(Waiting { until_ms: Some(due_ms.min(deadline_ms.unwrap_or(due_ms))) });
+            return;
+        }
+
+        self.saga.waiting = Some(Waiting { until_ms: deadline_ms });
         let failures = self.saga.failures;
         let since_ms = if failures.is_empty() { due_ms } else { failures.since_ms };
         let call = format!("{}/{}/{}", self.saga.steps[at].name, operation.name(), self.queue_kind());

@@ -302,3 +302,34 @@ fn a_condition_compares_numbers_and_refuses_other_values() {
         assert_eq!(node.record("t").map(|(saga, _)| saga.status), expect, "{:?}", node.refusal);
     }
 }
+
+#[test]
+fn a_step_that_has_used_up_its_attempts_is_undone_too() {
+    let steps = [
+        "name = 'hotel'; call = 'http://a/hotel'; undo = 'http://a/no-hotel'",
+        "name = 'car'; call = 'http://a/car'; undo = 'http://a/no-car'; attempts_max = 7",
+        "name = 'flight'; kind = 'pivot'; call = 'http://a/flight'",
+    ];
+    let unreached = || CallResult::Unreached("connection refused".to_owned());
+    let lost = CallResult::Lost("timeout".to_owned());
+    for (first, undone) in [(lost, &["no-car", "no-hotel"][..]), (unreached(), &["no-hotel"])] {
+        let record_store = MemoryRecordStore::default();
+        let mut node = trip(&record_store, "", &steps);
+        node.start(json!({}));
+        node.respond(200);
+        node.respond_with(first);
+        for _ in 1..7 {
+            node.pass(60_000);
+            assert_eq!(node.last_step(), "http://a/car");
+            node.respond_with(unreached());
+        }
+
+        for path in undone {
+            assert_eq!(node.last_step(), format!("http://a/{path}"));
+            node.respond(200);
+        }
+        let (saga, _) = node.record("t").expect("it exists");
+        assert_eq!(saga.status, Status::Compensated);
+        assert_eq!(saga.reason.as_deref(), Some("car has no attempt left: connection refused"));
+    }
+}
