@@ -103,6 +103,8 @@ pub enum Kind {
     ReadOnly,
     /// It calls nobody. It waits for a signal, or until a time has passed.
     Wait,
+    /// It is called only if the saga fails, after all other steps are undone, and until it succeeds.
+    OnFailure,
 }
 
 impl Kind {
@@ -260,6 +262,11 @@ pub enum StepProblem {
          use its result, because there may be none"
     )]
     Attempts,
+    #[error(
+        "a step with kind = \"on-failure\" comes last, after other steps. It has no `undo`, `refusals`, condition, signal or \
+         limit, and its placeholders are the input, {{saga.id}} and {{saga.reason}}"
+    )]
+    OnFailure,
     #[error(
         "a step with kind = \"wait\" calls nobody, and has `signal = true`, `replies` or a time. The time is either `wait_s` \
          with 1 to {WAIT_MAX_S} seconds or a placeholder, or `wait_until` with a placeholder. A step with a call can have \
@@ -436,6 +443,13 @@ impl Definition {
         {
             return Err(StepProblem::NameTaken);
         }
+        if step.timeout_ms == 0 || step.timeout_ms > TIMEOUT_MAX_MS {
+            return Err(StepProblem::Timeout);
+        }
+        if step.kind == Kind::OnFailure {
+            return self.check_on_failure(position);
+        }
+
         let pivot = self.pivot();
         match step.kind {
             Kind::Compensatable if position > pivot => {
@@ -458,9 +472,6 @@ impl Definition {
             return Err(StepProblem::Refusal);
         }
         self.check_wait(position)?;
-        if step.timeout_ms == 0 || step.timeout_ms > TIMEOUT_MAX_MS {
-            return Err(StepProblem::Timeout);
-        }
         if let Some(attempts) = step.attempts_max {
             let is_possible = (1..=ATTEMPTS_MAX).contains(&attempts) && position < pivot && !step.waits();
             let uses_result = step.check_undo(|path| template::root_of(path) != step.name)
@@ -487,6 +498,24 @@ impl Definition {
             Err(StepProblem::UnknownPlaceholder(name)) if is_earlier(&name) => {
                 Err(StepProblem::MayBeSkipped(name))
             }
+            checked => checked,
+        }
+    }
+
+    fn check_on_failure(&self, position: usize) -> Result<(), StepProblem> {
+        let step = &self.steps[position];
+        let is_last = position > 0 && position + 1 == self.steps.len();
+        let can_fail = step.undo.is_some() || !step.refusals.is_empty() || step.attempts_max.is_some();
+        if !is_last || can_fail || step.has_condition() || step.parallel || step.waits() {
+            return Err(StepProblem::OnFailure);
+        }
+        self.check_wait(position)?;
+
+        // No other step is certain to have a result.
+        let is_reason = |path: &str| path == template::SAGA_REASON && self.is_saga_id(template::SAGA_ID);
+        let known = |path: &str| template::root_of(path) == INPUT || self.is_saga_id(path) || is_reason(path);
+        match step.check_placeholders(known) {
+            Err(StepProblem::UnknownPlaceholder(_)) => Err(StepProblem::OnFailure),
             checked => checked,
         }
     }
@@ -576,6 +605,10 @@ mod tests {
         let refuses = "kind = \"retriable\"\nrefusals = [\"409\"]";
         check(&[("a", refuses)], Some(StepProblem::RefusalAfterPivot));
         check(&[("a", "kind = \"pivot\"\nrefusals = [\"402\"]")], None);
+        let on_failure = "kind = 'on-failure'\nbody = ['{saga.reason}', '{input.x}']";
+        check(&[("a", "kind = 'pivot'"), ("b", on_failure)], None);
+        check(&[("a", undo), ("b", on_failure), ("c", undo)], Some(StepProblem::OnFailure));
+        check(&[("a", undo), ("b", "kind = 'on-failure'\nbody = '{a.id}'")], Some(StepProblem::OnFailure));
         check(&[("a", &format!("{undo}\nattempts_max = 3"))], None);
         check(&[("a", "kind = 'pivot'\nattempts_max = 3")], Some(StepProblem::Attempts));
         check(&[("a", "undo = 'http://a/{a.id}'\nattempts_max = 3")], Some(StepProblem::Attempts));

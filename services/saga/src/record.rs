@@ -15,7 +15,7 @@ use crate::json::Json;
 use crate::signal::Signal;
 use crate::sizes::memory_len_bytes;
 use crate::step::{CannotCompensate, Operation, StepRecord, StepState, undone_by_hand};
-use crate::template::{SAGA_ID, Scope, root_of, walk};
+use crate::template::{SAGA_ID, SAGA_REASON, Scope, root_of, walk};
 use quorate_types::{TraceContext, bug};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -147,6 +147,7 @@ pub struct Note {
 pub(crate) struct Values<'a> {
     saga: &'a Saga,
     id: Json,
+    reason: Option<Json>,
 }
 
 impl Scope for Values<'_> {
@@ -158,8 +159,11 @@ impl Scope for Values<'_> {
     }
 
     fn find(&self, path: &str) -> Option<&Json> {
-        let root = self.root(root_of(path));
-        if path == SAGA_ID && root.is_none() { Some(&self.id) } else { walk(root?, path) }
+        match self.root(root_of(path)) {
+            Some(root) => walk(root, path),
+            None if path == SAGA_ID => Some(&self.id),
+            None => self.reason.as_ref().filter(|_| path == SAGA_REASON),
+        }
     }
 }
 
@@ -235,7 +239,11 @@ impl Saga {
     }
 
     pub(crate) fn values(&self) -> Values<'_> {
-        Values { saga: self, id: Json::from(self.id.as_str()) }
+        Values {
+            saga: self,
+            id: Json::from(self.id.as_str()),
+            reason: self.reason.as_deref().map(Json::from),
+        }
     }
 
     pub(crate) fn started_with(&self) -> &Json {
@@ -507,8 +515,20 @@ impl Saga {
     fn advance(&mut self, definition: &Definition, at_ms: u64) {
         match self.status {
             Status::Running => self.start_next(definition, at_ms),
-            Status::Compensating if self.next(definition).is_none() => self.end(Status::Compensated, at_ms),
+            Status::Compensating if self.next(definition).is_none() => self.report_failure(definition, at_ms),
             _ => {}
+        }
+    }
+
+    /// Everything is undone. Starts the step for that case, or ends the saga if none is left.
+    fn report_failure(&mut self, definition: &Definition, at_ms: u64) {
+        let is_for_failure = definition.steps.last().is_some_and(|step| step.kind == Kind::OnFailure);
+        match self.steps.last_mut().filter(|step| is_for_failure && step.state == StepState::Planned) {
+            Some(step) => {
+                step.state = StepState::Started;
+                step.started_at_ms = Some(at_ms);
+            }
+            None => self.end(Status::Compensated, at_ms),
         }
     }
 
@@ -519,6 +539,11 @@ impl Saga {
             if !matches!(self.steps[first].state, StepState::Planned | StepState::Ready) {
                 return;
             }
+            if definition.steps[first].kind == Kind::OnFailure {
+                self.steps[first].state = StepState::Skipped;
+                break;
+            }
+
             for at in first..first + definition.group_len(first) {
                 let planned = &definition.steps[at];
                 // A refusal that came early was acknowledged, so it must take effect.
@@ -536,8 +561,11 @@ impl Saga {
                 }
             }
             if definition.can_run_ahead(first) {
-                let later = self.steps.iter_mut().filter(|step| step.state == StepState::Planned);
-                later.for_each(|step| step.state = StepState::Ready);
+                for (step, planned) in self.steps.iter_mut().zip(&definition.steps) {
+                    if step.state == StepState::Planned && planned.kind != Kind::OnFailure {
+                        step.state = StepState::Ready;
+                    }
+                }
             }
             if definition.steps[first].kind == Kind::Wait && self.steps[first].state == StepState::Started {
                 return self.take_early_signal(definition, first, at_ms);

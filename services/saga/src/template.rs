@@ -7,6 +7,8 @@ use std::fmt::Write;
 
 /// The placeholder for the id of the saga.
 pub(crate) const SAGA_ID: &str = "saga.id";
+/// The placeholder for why the saga has failed.
+pub(crate) const SAGA_REASON: &str = "saga.reason";
 /// The first segment of the placeholders for secrets.
 pub(crate) const SECRET: &str = "secret";
 const HEADER_LEN_MAX_BYTES: usize = 4096;

@@ -108,6 +108,7 @@ fn delayed() -> String {
 fn limited() -> String {
     let text = express().replace("\"express\"", "\"limited\"");
     text.replace("{reserve.id}/cancel\"", "cancel\"\nattempts_max = 2")
+        + "[[step]]\nname = 'reject'\nkind = 'on-failure'\ncall = 'http://orders/reject'"
 }
 
 /// The requests of operators have numbers from here on.
@@ -431,7 +432,8 @@ impl World {
         let pause = self.rng.between(10, 1_000);
         self.after(pause, Event::Declare);
         let Some((saga, revision)) = self.any_running() else { return };
-        let step = saga.current_step().filter(|step| step.state == StepState::Started);
+        let step =
+            saga.current_step().filter(|step| step.state == StepState::Started && step.name != "reject");
         let Some(step) = step.map(|step| step.name.clone()) else { return };
         let may_begin = self.fails(4);
         if self.services.declare_undone(&saga.id, &step, may_begin) {
@@ -568,6 +570,8 @@ impl World {
             let steps = ["reserve", "charge", "confirm"].map(|step| self.services.is_done(&saga.id, step));
             let expect = [saga.status == Status::Completed; 3];
             assert_eq!(steps, expect, "{saga:?}");
+            let is_rejected = self.services.is_done(&saga.id, "reject");
+            assert_eq!(is_rejected, self.is_limited && saga.status == Status::Compensated, "{saga:?}");
             let is_insured = self.services.is_done(&saga.id, "insure");
             assert_eq!(is_insured, self.is_parallel && saga.status == Status::Completed, "{saga:?}");
         }
@@ -595,14 +599,12 @@ fn every_saga_happens_completely_or_not_at_all() {
 #[test]
 fn every_injected_bug_is_found() {
     // Each of these needs the seeds with its situation.
-    let special = [(bugs::STORED_AS_UNREACHED, OUTAGES), (bugs::FAILED_STEP_NOT_UNDONE, LIMITED)];
-    for (bug, first) in special {
-        assert_eq!(missed(&[bug], 10 * SEEDS, |seed| simulate(first + seed)), []);
-    }
+    let special = [bugs::STORED_AS_UNREACHED, bugs::FAILED_STEP_NOT_UNDONE];
+    assert_eq!(missed(&special[..1], 10 * SEEDS, |seed| simulate(OUTAGES + seed)), []);
+    assert_eq!(missed(&special[1..], 10 * SEEDS, |seed| simulate(LIMITED + seed)), []);
 
     // That bug only delays sagas. The tests in `coordinator/overload.rs` find it.
     let mut others = bugs::ALL.to_vec();
-    others
-        .retain(|bug| *bug != bugs::RETRY_IS_FIRST_ATTEMPT && special.iter().all(|(other, _)| other != bug));
+    others.retain(|bug| *bug != bugs::RETRY_IS_FIRST_ATTEMPT && !special.contains(bug));
     assert_eq!(missed(&others, 10 * SEEDS, simulate), []);
 }

@@ -333,3 +333,30 @@ fn a_step_that_has_used_up_its_attempts_is_undone_too() {
         assert_eq!(saga.reason.as_deref(), Some("car has no attempt left: connection refused"));
     }
 }
+
+#[test]
+fn a_step_for_the_failure_is_called_last_and_only_then() {
+    let steps = [
+        "name = 'hotel'; call = 'http://a/hotel'; undo = 'http://a/cancel'; refusals = ['402']",
+        "name = 'flight'; kind = 'pivot'; call = 'http://a/flight'; refusals = ['402']",
+        "name = 'sorry'; kind = 'on-failure'; call = 'http://a/sorry'; body = '{saga.reason}'",
+    ];
+    let check = |statuses: &[u16], expect: &str, status| {
+        let record_store = MemoryRecordStore::default();
+        let mut node = trip(&record_store, "", &steps);
+        node.start(json!({}));
+        for response in statuses {
+            node.pass(60_000);
+            node.respond(*response);
+        }
+
+        let paths: Vec<&str> = node.calls.iter().map(|call| &call.url["http://a".len()..]).collect();
+        assert_eq!((paths.join(" ").as_str(), node.status()), (expect, status));
+        node.calls.pop().and_then(|call| call.body)
+    };
+
+    check(&[200, 200], "/hotel /flight", Status::Completed);
+    check(&[402, 402, 200], "/hotel /sorry /sorry", Status::Compensated);
+    let body = check(&[200, 402, 200, 200], "/hotel /flight /cancel /sorry", Status::Compensated);
+    assert_eq!(body, Some(json!("flight refused: HTTP status 402")));
+}
