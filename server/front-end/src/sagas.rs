@@ -8,7 +8,7 @@ use crate::record_store::NodeRecordStore;
 use quorate_driver::{Handle, Keyspace};
 use quorate_kv::{KeyRange, RangeRequest};
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Data};
-use quorate_saga::driver::{HostPattern, Options, Sagas as Driver, Team};
+use quorate_saga::driver::{Cluster, HostPattern, Options, Sagas as Driver, Team};
 use quorate_types::{GroupId, Lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -109,8 +109,16 @@ impl Drivers {
         let has_users = Arc::new(move || users.local_view().auth().is_enabled());
         let crash_file =
             if name == DEFAULT_KEYSPACE { CRASH_FILE.to_owned() } else { format!("{CRASH_FILE}-{name}") };
+
+        let mut cluster =
+            Cluster { id: format!("{:016x}", self.handle.cluster_id().0), default_keyspace: None };
+        if name != DEFAULT_KEYSPACE {
+            cluster.default_keyspace = Some(Arc::new(NodeRecordStore::new(self.handle.default_keyspace())));
+        }
+
         let options = Options {
             hosts: self.hosts.clone(),
+            cluster,
             credentials: self.credentials.clone(),
             team: Some(Team { keyspace: name.to_owned(), has_users }),
             crash_file: self.handle.data_dir().map(|dir| dir.join(crash_file)),

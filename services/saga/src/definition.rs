@@ -3,10 +3,12 @@
 mod comparison;
 mod conditions;
 mod requests;
+mod services;
 mod waits;
 
 pub use requests::Method;
 pub(crate) use requests::{hosts_of, is_broker};
+pub(crate) use services::{ServiceUrl, check_service};
 pub use waits::Seconds;
 
 use crate::json::Json;
@@ -220,7 +222,9 @@ pub enum StepProblem {
     RefusalAfterPivot,
     #[error("`refusals` are HTTP statuses or types in printable ASCII without spaces, up to 4 KiB in all")]
     Refusal,
-    #[error("{0:?} is not a URL with a fixed host, such as http://inventory:8080/reservations")]
+    #[error(
+        "{0:?} is not a URL with a fixed host, such as http://inventory:8080/reservations or service://inventory/reservations"
+    )]
     Url(String),
     #[error(
         "{0:?} is not a topic or a stream without placeholders, such as kafka://HOST:9092/TOPIC or redis://HOST:6379?stream=KEY"

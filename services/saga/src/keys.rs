@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! sagas/definitions/order/00001   a definition: its name and version
+//! sagas/services/payment          the URL of a service; only in the default keyspace
 //! sagas/running/ID                a saga that has not ended
 //! sagas/driven/ID                 the epoch of its driver, unless it waits
 //! sagas/due/order/TIME/ID         empty; it waits until this Unix time in milliseconds
@@ -20,6 +21,7 @@
 /// It exists once a saga has been started.
 pub const STORE: &str = "sagas/store";
 pub const DEFINITIONS: &str = "sagas/definitions/";
+pub const SERVICES: &str = "sagas/services/";
 pub const RUNNING: &str = "sagas/running/";
 pub const ENDED: &str = "sagas/ended/";
 pub const DRIVEN: &str = "sagas/driven/";
@@ -42,7 +44,7 @@ const ID_LEN_MAX_BYTES: usize = 128;
 pub fn is_valid_id(id: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
     // The API has other paths with these names.
-    !["", "definitions", "choreographies", ".", ".."].contains(&id)
+    !["", "definitions", "choreographies", "services", ".", ".."].contains(&id)
         && id.len() <= ID_LEN_MAX_BYTES
         && id.bytes().all(is_plain)
 }

@@ -3,6 +3,7 @@
 mod api;
 mod many;
 mod print;
+mod services;
 
 use api::{Sagas, escaped, path_of};
 use http::Method;
@@ -49,6 +50,9 @@ enum Command {
     /// Apply, list, show and delete the definitions of sagas
     #[command(subcommand)]
     Definition(Definitions),
+    /// Set, list and delete the URLs of the services that definitions name
+    #[command(subcommand)]
+    Service(services::Command),
     /// Start a saga
     ///
     /// With --wait, the exit code is 1 if the saga was undone, and 4 if it has not ended yet.
@@ -257,6 +261,7 @@ impl Args {
             Command::Definition(Definitions::Delete { definition, version, confirmation }) => {
                 self.delete(api, definition, *version, *confirmation).await
             }
+            Command::Service(command) => command.run(api, self.json).await,
             Command::Start { definition, input, id, wait } => {
                 self.start(api, definition, input, id.as_deref(), *wait).await
             }

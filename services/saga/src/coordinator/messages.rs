@@ -74,7 +74,7 @@ pub enum Refusal {
     #[error("there is no such definition: save it first, with `quorate saga definition apply`")]
     UnknownDefinition,
     #[error(
-        "an id has up to 128 letters, digits, '-', '_', '.' and ':', and is neither \"definitions\" nor \"choreographies\""
+        "an id has up to 128 letters, digits, '-', '_', '.' and ':', and is none of \"definitions\", \"choreographies\" and \"services\""
     )]
     InvalidId,
     #[error(

@@ -1,6 +1,6 @@
 //! The URLs, methods and headers of a step.
 
-use super::{Kind, Step, StepProblem, check_paths};
+use super::{Kind, ServiceUrl, Step, StepProblem, check_paths};
 use crate::template::{self, HeaderPart, Scope};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,9 @@ quorate_types::named! {
 
 /// Whether a URL names a Kafka topic or a Redis stream.
 pub(crate) fn is_broker(url: &str) -> bool {
+    if let Some(service) = ServiceUrl::parse(url) {
+        return service.scheme() != "http";
+    }
     url.split_once("://").is_some_and(|(scheme, _)| SCHEMES[2..].iter().any(|(known, _)| *known == scheme))
 }
 
@@ -66,18 +69,24 @@ pub(crate) fn hosts_of(url: &str) -> Option<Vec<(&str, u16)>> {
     (hosts.len() == 1 || is_broker(url)).then_some(hosts)
 }
 
-fn check_url(url: &str) -> Result<(), StepProblem> {
+pub(super) fn check_url(url: &str) -> Result<(), StepProblem> {
     if is_broker(url) {
         return check_broker(url);
     }
     if is_valid(url) { Ok(()) } else { Err(StepProblem::Url(url.to_owned())) }
 }
 
-fn is_valid(url: &str) -> bool {
-    hosts_of(url).is_some() && url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
+/// A URL that has the same mistakes, and names no service.
+fn with_host(url: &str) -> String {
+    ServiceUrl::parse(url).map_or_else(|| url.to_owned(), |service| service.example())
 }
 
-fn check_broker(url: &str) -> Result<(), StepProblem> {
+fn is_valid(url: &str) -> bool {
+    hosts_of(&with_host(url)).is_some() && url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
+}
+
+fn check_broker(written: &str) -> Result<(), StepProblem> {
+    let url = &with_host(written);
     let name = match url.split_once('?') {
         Some((_, query)) if url.starts_with("redis") => query.strip_prefix("stream="),
         Some((topic, "sasl=plain" | "sasl=scram-sha-256" | "sasl=scram-sha-512")) => {
@@ -88,7 +97,7 @@ fn check_broker(url: &str) -> Result<(), StepProblem> {
     };
     let has_name = name.is_some_and(|name| !name.is_empty() && !name.contains('&'));
     let is_fixed = is_broker(url) && is_valid(url) && !url.contains('{');
-    if has_name && is_fixed { Ok(()) } else { Err(StepProblem::Broker(url.to_owned())) }
+    if has_name && is_fixed { Ok(()) } else { Err(StepProblem::Broker(written.to_owned())) }
 }
 
 impl Step {

@@ -5,10 +5,12 @@ mod routes;
 
 pub use routes::{Action, ROUTES};
 
-use crate::driver::choreographies::{self, now_ms};
+use crate::definition::check_service;
+use crate::driver::choreographies::{self, Named, now_ms};
 use crate::driver::definitions;
 use crate::driver::rights::Right;
 use crate::driver::sagas::{Page, SagaError, Sagas};
+use crate::driver::services::{ServiceBody, ServiceList};
 use crate::{Definition, Filter, Json, Order, Refusal, Signal, Status, StoredDefinition};
 use bodies::{
     CancelBody, ChangedSaga, ChangedSagas, Defined, DefinitionInfo, DefinitionList, DefinitionVersions,
@@ -99,6 +101,16 @@ async fn handle(sagas: &Sagas, route: &Route<Action>, request: &Request) -> Resu
                 sagas.delete(name, version(query).map_err(invalid)?).await.map_err(|error| failed(&error))?;
             Ok(json_response(StatusCode::OK, &deleted))
         }
+        Action::PutService | Action::ListServices | Action::DeleteService
+            if !sagas.caller.services.is_own =>
+        {
+            Err(invalid(
+                "the services of all keyspaces are set in the default keyspace, by an operator".to_owned(),
+            ))
+        }
+        Action::PutService => set_service(sagas, name, body).await,
+        Action::ListServices => list_services(sagas).await,
+        Action::DeleteService => delete_service(sagas, name).await,
         Action::ListSagas => list(sagas, query).await,
         Action::ChangeSagas => operate_all(sagas, query, body).await,
         Action::PauseSaga
@@ -222,10 +234,10 @@ async fn define(sagas: &Sagas, name: &str, body: &[u8]) -> Response {
         Ok(definition) => definition,
         Err(error) => return json_error(ErrorCode::InvalidRequest, &error.to_string()),
     };
-    if name == "definitions" {
+    if ["definitions", "services"].contains(&name) {
         return json_error(
             ErrorCode::InvalidRequest,
-            "the path for this name lists the definitions: choose another one",
+            "the path for this name is that of a list: choose another one",
         );
     } else if definition.name() != name {
         let text = format!("the definition has the name {:?}, but the path has {name:?}", definition.name());
@@ -235,6 +247,28 @@ async fn define(sagas: &Sagas, name: &str, body: &[u8]) -> Response {
         Ok(version) => json_response(StatusCode::OK, &Defined { name, version }),
         Err(error) => failed(&error),
     }
+}
+
+async fn set_service(sagas: &Sagas, name: &str, body: &[u8]) -> Result<Response, Response> {
+    permit(sagas, Right::SetService, name)?;
+    let ServiceBody { url } = fields(body, r#"a "url""#).map_err(invalid)?;
+    check_service(name, &url).map_err(invalid)?;
+
+    let service = sagas.caller.services.set(name, url).await.map_err(|error| api::failed(&error))?;
+    Ok(json_response(StatusCode::OK, &service))
+}
+
+/// The services that the client may read.
+async fn list_services(sagas: &Sagas) -> Result<Response, Response> {
+    let mut services = sagas.caller.services.list().await.map_err(|error| api::failed(&error))?;
+    services.retain(|service| sagas.client.may(Right::ReadService, &service.name));
+    Ok(json_response(StatusCode::OK, &ServiceList { services }))
+}
+
+async fn delete_service(sagas: &Sagas, name: &str) -> Result<Response, Response> {
+    permit(sagas, Right::SetService, name)?;
+    sagas.caller.services.delete(name).await.map_err(|error| api::failed(&error))?;
+    Ok(json_response(StatusCode::OK, &Named { name }))
 }
 
 /// The id of the saga that a request with this idempotency key starts. So the record of the key is the saga itself, and

@@ -4,6 +4,7 @@ use crate::definition::{hosts_of, is_broker};
 use crate::driver::brokers::Brokers;
 use crate::driver::choreographies::now_ms;
 use crate::driver::credentials::{Credentials, CredentialsFile, HostPattern, Owner, Team};
+use crate::driver::services::Services;
 use crate::{CallResult, HeaderPart, ServiceCall};
 use http::{HeaderName, HeaderValue, Request, header};
 use quorate_http::{HttpError, JSON, retry_after};
@@ -16,8 +17,9 @@ pub(crate) const SAGA_RUN: &str = "saga-run";
 pub(crate) const SAGA_STEP: &str = "saga-step";
 
 pub(crate) struct Caller {
-    /// The hosts that it may call.
+    /// The hosts that it may call, besides those of the services.
     allowed: Vec<HostPattern>,
+    pub(crate) services: Services,
     credentials: Mutex<CredentialsFile>,
     team: Option<Team>,
     brokers: Brokers,
@@ -27,25 +29,37 @@ pub(crate) struct Caller {
 impl Caller {
     pub(crate) fn new(
         allowed: Vec<HostPattern>,
+        services: Services,
         credentials: CredentialsFile,
         team: Option<Team>,
         tracer: Option<Tracer>,
     ) -> Caller {
-        Caller { allowed, credentials: Mutex::new(credentials), team, brokers: Brokers::default(), tracer }
+        let credentials = Mutex::new(credentials);
+        Caller { allowed, services, credentials, team, brokers: Brokers::default(), tracer }
     }
 
-    /// The credentials for a URL in a definition.
+    /// The URL to connect to for one in a definition, and its credentials.
     ///
     /// # Errors
     /// Why this node or this definition may not connect to it.
-    pub(crate) fn admit(&self, definition: &str, url: &str) -> Result<Arc<Credentials>, String> {
-        let hosts = hosts_of(url).ok_or("the URL has no valid host")?;
-        match hosts.iter().find(|host| !self.allowed.iter().any(|allowed| allowed.matches(**host))) {
-            Some((host, port)) => {
-                Err(format!("this node may not call {host}:{port}: add it to its --saga-hosts"))
-            }
-            None => self.credentials.hold().of(&Owner::new(self.team.as_ref(), definition), &hosts),
+    pub(crate) fn admit(&self, definition: &str, url: &str) -> Result<(String, Arc<Credentials>), String> {
+        let url = self.services.resolve(url)?;
+        let hosts = hosts_of(&url).ok_or("the URL has no valid host")?;
+        if let Some((host, port)) = hosts.iter().find(|host| !self.is_allowed(**host)) {
+            let advice =
+                "with access control, run `quorate saga service set NAME URL`; or add it to --saga-hosts";
+            return Err(format!("this node may not call {host}:{port}: {advice}"));
         }
+
+        let credentials = self.credentials.hold().of(&Owner::new(self.team.as_ref(), definition), &hosts)?;
+        Ok((url, credentials))
+    }
+
+    fn is_allowed(&self, host: (&str, u16)) -> bool {
+        // Without access control, any client can set a service.
+        let has_users = || self.team.as_ref().is_some_and(|team| (team.has_users)());
+        self.allowed.iter().any(|allowed| allowed.matches(host))
+            || (self.services.has_host(host) && has_users())
     }
 
     /// Makes a call, as a span of its saga's trace.
@@ -55,14 +69,14 @@ impl Caller {
         let Some(mut span) =
             traced.and_then(|(tracer, parent)| tracer.open("saga step", kind, Some(parent.as_bytes())))
         else {
-            return self.send(&call).await.unwrap_or_else(CallResult::Unreached);
+            return self.send(&mut call).await.unwrap_or_else(CallResult::Unreached);
         };
         span.set_text("saga.id", &call.saga);
         span.set_text("saga.step", &call.step);
         span.set_text("saga.operation", call.operation.name());
         span.set_number("saga.attempt", call.attempt.into());
         call.traceparent = Some(span.context().to_string());
-        let result = self.send(&call).await.unwrap_or_else(CallResult::Unreached);
+        let result = self.send(&mut call).await.unwrap_or_else(CallResult::Unreached);
         match &result {
             CallResult::Response { status: 200..=299, .. } => {}
             CallResult::Response { status, .. } => span.fail(format!("HTTP status {status}")),
@@ -72,8 +86,10 @@ impl Caller {
     }
 
     /// An error means that nothing was sent.
-    async fn send(&self, call: &ServiceCall) -> Result<CallResult, String> {
-        let credentials = self.admit(&call.definition, &call.url)?;
+    async fn send(&self, call: &mut ServiceCall) -> Result<CallResult, String> {
+        let (url, credentials) = self.admit(&call.definition, &call.url)?;
+        call.url = url;
+
         let headers = headers(call, &credentials)?;
         if is_broker(&call.url) {
             return self.brokers.publish(call, headers, credentials).await;

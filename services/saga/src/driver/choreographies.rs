@@ -71,7 +71,7 @@ pub(crate) struct EventAdded {
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
 pub(crate) struct Named<'a> {
-    name: &'a str,
+    pub(crate) name: &'a str,
 }
 
 fn view(id: &str, instance: Instance, missing: Vec<Missing>) -> InstanceInfo {

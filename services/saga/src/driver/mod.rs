@@ -23,6 +23,7 @@ mod restores;
 mod rights;
 mod sagas;
 pub(crate) mod search;
+mod services;
 pub(crate) mod sweep;
 
 pub use counters::{Counters, Failures};
@@ -30,3 +31,4 @@ pub use credentials::{HostPattern, Team};
 
 pub use rights::{Client, Right};
 pub use sagas::{Changed, Deleted, Found, Options, Page, SagaError, Sagas, Started};
+pub use services::Cluster;

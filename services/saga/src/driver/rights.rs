@@ -1,5 +1,6 @@
 //! What a client may do with the sagas of a definition.
 
+use crate::keys::SERVICES;
 use crate::{CHOREOGRAPHIES, DEFINITIONS};
 use std::sync::Arc;
 
@@ -10,6 +11,8 @@ pub enum Right {
     Define,
     ReadDefinition,
     DefineChoreography,
+    SetService,
+    ReadService,
     Start,
     Signal,
     Operate,
@@ -23,6 +26,7 @@ impl Right {
         let prefix = match self {
             Right::Define | Right::ReadDefinition => DEFINITIONS,
             Right::DefineChoreography => CHOREOGRAPHIES,
+            Right::SetService | Right::ReadService => SERVICES,
             Right::Start => "sagas/rights/start/",
             Right::Signal => "sagas/rights/signal/",
             Right::Operate => "sagas/rights/operate/",
@@ -34,7 +38,7 @@ impl Right {
     /// Whether it needs the permission to write the key, and not to read it.
     #[must_use]
     pub fn is_write(self) -> bool {
-        !matches!(self, Right::Read | Right::ReadDefinition)
+        !matches!(self, Right::Read | Right::ReadDefinition | Right::ReadService)
     }
 }
 

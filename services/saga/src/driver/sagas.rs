@@ -12,6 +12,7 @@ use crate::driver::counters::Counters;
 use crate::driver::crashes::Crashes;
 use crate::driver::credentials::{CredentialsFile, HostPattern, Team};
 use crate::driver::rights::{Client, Right};
+use crate::driver::services::{Cluster, Services};
 use crate::driver::sweep::record_of;
 use crate::index::id_of;
 use crate::json::Json;
@@ -56,6 +57,7 @@ const OPERATED_LEN_MAX_BYTES: usize = 8 << 20;
 pub struct Options {
     /// The hosts that it may call.
     pub hosts: Vec<HostPattern>,
+    pub cluster: Cluster,
     /// The file with secrets and certificates for these hosts.
     pub credentials: Option<PathBuf>,
     /// The keyspace with the records, in a cluster. Credentials and hosts can belong to it.
@@ -195,10 +197,11 @@ impl Sagas {
     ) -> io::Result<(Sagas, Engine)> {
         let (keeper, requests) = mpsc::channel(REQUESTS_MAX);
         let credentials = CredentialsFile::open(options.credentials).map_err(io::Error::other)?;
+        let services = Services::new(options.cluster, &record_store);
         let own = Sagas {
             record_store,
             choreographies: Arc::new(Choreographies::new()),
-            caller: Arc::new(Caller::new(options.hosts, credentials, options.team, options.tracer)),
+            caller: Arc::new(Caller::new(options.hosts, services, credentials, options.team, options.tracer)),
             counters: Arc::default(),
             client: Client::default(),
             requests: keeper.downgrade(),

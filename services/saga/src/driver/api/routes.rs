@@ -6,6 +6,7 @@ use super::bodies::{
 };
 use crate::driver::choreographies::{EventAdded, InstanceInfo, InstanceList, Named};
 use crate::driver::sagas::Deleted;
+use crate::driver::services::{Service, ServiceBody, ServiceList};
 use crate::{Choreography, Definition, Json};
 use quorate_http::{Content, ErrorCode, Operation, Parameter, Routes, Topic, Values, json_of};
 use quorate_idempotency::api::{OPTIONAL_KEY, STORE_ERRORS};
@@ -20,6 +21,9 @@ pub enum Action {
     ListDefinitions,
     GetDefinition,
     DeleteDefinition,
+    PutService,
+    ListServices,
+    DeleteService,
     StartSaga,
     GetSaga,
     ListSagas,
@@ -37,10 +41,12 @@ pub enum Action {
 
 const CHOREOGRAPHY: &str = "/v1/sagas/choreographies/{name}";
 const DEFINITION: &str = "/v1/sagas/definitions/{name}";
+const SERVICE: &str = "/v1/sagas/services/{name}";
 /// OpenAPI allows only one name for this parameter, although it is a definition or an id.
 const SAGA: &str = "/v1/sagas/{name}";
 
 const NAME: Parameter = Parameter::path("name", "order", "The name of a definition or a choreography");
+const SERVICE_NAME: Parameter = Parameter::path("name", "payment", "The name of a service");
 const ID: Parameter = Parameter::path("id", "order-7", "The id of a saga");
 const VERSION: Parameter = Parameter::query("version", Values::u32_from(1), "Only this version");
 
@@ -152,6 +158,24 @@ pub const ROUTES: Routes<Action> = Routes {
                 .parameters(&[NAME, VERSION])
                 .responses(&[(200, json_of::<DefinitionInfo<'_>>())])
                 .errors(&[ErrorCode::DefinitionNotFound]),
+        ),
+        (
+            Action::PutService,
+            Operation::new("PUT", SERVICE, "Set the URL that `service://NAME` stands for, for the whole cluster")
+                .parameters(&[SERVICE_NAME])
+                .body(json_of::<ServiceBody>(), r#"{"url": "https://payments:8443"}"#)
+                .responses(&[(200, json_of::<Service>())]),
+        ),
+        (
+            Action::ListServices,
+            Operation::new("GET", "/v1/sagas/services", "List the services")
+                .responses(&[(200, json_of::<ServiceList>())]),
+        ),
+        (
+            Action::DeleteService,
+            Operation::new("DELETE", SERVICE, "Delete a service, if it exists")
+                .parameters(&[SERVICE_NAME])
+                .responses(&[(200, json_of::<Named<'_>>())]),
         ),
         (
             Action::StartSaga,

@@ -209,6 +209,8 @@ impl Engine {
             restores::adopt(&*self.sagas.record_store, store, &self.node).await?;
         }
         self.crashes.park(&*self.sagas.record_store, &self.node).await?;
+        self.sagas.caller.services.list().await?;
+
         let lease = self.sagas.record_store.lease(LEASE).await?;
         let write = Write::Put { key: driver_key(&self.node), value: Bytes::new(), lease: Some(lease) };
         let commit = Commit { conditions: Vec::new(), writes: vec![write] };
@@ -301,13 +303,16 @@ impl Driver {
         }
     }
 
-    /// Reads the definitions. If callers wait for that, it gets the newest ones.
+    /// Reads the definitions and the services. If callers wait for that, it gets the newest ones.
     fn refresh(&mut self, waiting: Vec<oneshot::Sender<()>>) {
         self.refreshing = Some(Vec::new());
         let record_store = self.sagas.record_store.clone();
         let freshness = if waiting.is_empty() { Freshness::Local } else { Freshness::Linearizable };
+        let caller = self.sagas.caller.clone();
         self.tasks.spawn(async move {
             let read = definitions::read(&*record_store, freshness).await;
+            // After an error, the services of the last round still count.
+            drop(caller.services.refresh().await);
             Event::Definitions(read.ok().map(|(entries, _)| entries), waiting)
         });
     }

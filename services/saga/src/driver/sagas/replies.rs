@@ -38,7 +38,7 @@ struct Delivery {
 /// The id of the saga that a message names, and what it says.
 fn delivery(url: &str, message: &Message) -> Option<(String, Delivery)> {
     // An entry of a stream has fields instead of headers.
-    let is_entry = url.starts_with("redis");
+    let is_entry = url.contains("?stream=");
     let value = Json::of_message(&message.value);
     let field = |name: &str| match is_entry {
         true => value.get(name)?.as_str().map(str::to_owned),
@@ -78,18 +78,18 @@ impl Sagas {
         }
     }
 
-    /// Ends when the credentials have changed.
+    /// Ends when the credentials or the URL of the service have changed.
     async fn read_partitions(&self, url: &str, definitions: &BTreeSet<String>) -> Result<(), Failure> {
         // A definition that may not use the host must not stop the replies for one that may.
         let admit = || {
             let admitted = definitions.iter().map(|definition| self.caller.admit(definition, url));
             admitted.reduce(Result::or).expect("a definition has named the URL")
         };
-        let credentials = admit()?;
-        let (server, stream) = address(url, &credentials);
+        let (resolved, credentials) = admit()?;
+        let (server, stream) = address(&resolved, &credentials);
         let source = Source::new(&server, stream.as_deref(), &credentials.tls)?;
         let mut readers = JoinSet::new();
-        while Arc::ptr_eq(&credentials, &admit()?) {
+        while admit().map(|(now, current)| now == resolved && Arc::ptr_eq(&credentials, &current))? {
             for partition in source.partitions(readers.len()).await? {
                 readers.spawn(self.clone().read_partition(url.to_owned(), partition));
             }
