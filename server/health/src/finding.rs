@@ -66,6 +66,7 @@ quorate_types::named! {
         SagaRepliesLost = "saga-replies-lost",
         SagasLate = "sagas-late",
         SagasNeedOperator = "sagas-need-operator",
+        EventsLate = "events-late",
         TimersLate = "timers-late",
         NextStartFails = "next-start-fails",
         CertificateExpires = "certificate-expires",

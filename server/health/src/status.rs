@@ -525,6 +525,8 @@ pub struct SagaStatus {
     pub needing_operator: u64,
     /// Those of them that are parked because of a restore.
     pub restored: u64,
+    /// Instances of choreographies with an event that is late.
+    pub late_instances: u64,
     /// Recent replies that were deleted before they were read, or that their saga cannot use.
     pub lost_replies: u64,
     /// Recent attempts to read replies that have failed.

@@ -74,6 +74,9 @@ pub struct ObservedEvent {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Instance {
     pub events: Vec<ObservedEvent>,
+    /// The Unix time with which the index lists it: see [`Instance::due_ms`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed_ms: Option<u64>,
 }
 
 /// An event that should come.
@@ -82,6 +85,8 @@ pub struct Instance {
 pub struct Missing {
     pub name: String,
     pub after: String,
+    /// The Unix time after which it is late, if it has a limit.
+    pub due_ms: Option<u64>,
     pub is_late: bool,
 }
 
@@ -140,9 +145,15 @@ impl Instance {
             let is_open = at_ms(name).is_none() && unless.iter().all(|other| at_ms(other).is_none());
             let due_ms = within_s.map(|within_s| since_ms.saturating_add(within_s.saturating_mul(1_000)));
             let is_late = due_ms.is_some_and(|due_ms| due_ms < now_ms);
-            is_open.then(|| Missing { name: name.clone(), after: after.clone(), is_late })
+            is_open.then(|| Missing { name: name.clone(), after: after.clone(), due_ms, is_late })
         });
         missing.collect()
+    }
+
+    /// The Unix time after which one of the missing events is late.
+    #[must_use]
+    pub fn due_ms(&self, choreography: &Choreography) -> Option<u64> {
+        self.missing(choreography, 0).iter().filter_map(|event| event.due_ms).min()
     }
 }
 

@@ -203,14 +203,16 @@ fn leases(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
 }
 
 fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
-    let mut totals: BTreeMap<&str, (u64, u64, u64)> = BTreeMap::new();
+    let mut totals: BTreeMap<&str, SagaStatus> = BTreeMap::new();
     for sagas in cluster.statuses.iter().flat_map(|(_, status)| &status.sagas) {
-        let (late, needing_operator, restored) = totals.entry(&sagas.keyspace).or_default();
-        *late += sagas.late;
-        *needing_operator += sagas.needing_operator;
-        *restored += sagas.restored;
+        let total = totals.entry(&sagas.keyspace).or_default();
+        total.late += sagas.late;
+        total.late_instances += sagas.late_instances;
+        total.needing_operator += sagas.needing_operator;
+        total.restored += sagas.restored;
     }
-    for (keyspace, (late, needing_operator, restored)) in totals {
+
+    for (keyspace, SagaStatus { late, late_instances, needing_operator, restored, .. }) in totals {
         let is_default = keyspace == DEFAULT_KEYSPACE;
         let option = if is_default { String::new() } else { format!(" --keyspace {keyspace}") };
         let place = if is_default { String::new() } else { format!(" in {keyspace}") };
@@ -221,6 +223,17 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
                 .fix(
                     format!("quorate saga count --status active{option}"),
                     "shows the steps and their errors: repair that service",
+                );
+            out.push(finding.keyspace(keyspace));
+        }
+        if late_instances > 0 {
+            let problem =
+                format!("An expected event is late for {}{place}.", counted(late_instances, "subject"));
+            let finding = Finding::new(Kind::EventsLate, Severity::Warning, problem)
+                .impact("A service of a choreography has not reacted, so these subjects may be half done.")
+                .fix(
+                    format!("quorate kv get --prefix sagas/expected/ --keys-only --limit 20{option}"),
+                    "shows the choreography, the due time and the subject: repair the service or its consumer",
                 );
             out.push(finding.keyspace(keyspace));
         }

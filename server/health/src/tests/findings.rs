@@ -193,6 +193,7 @@ const CASES: &[Case] = &[
     (|world| sagas(world).failed_reads = 3, "warning saga-replies-unreadable"),
     (|world| sagas(world).lost_replies = 1, "warning saga-replies-lost"),
     (|world| sagas(world).late = 1, "warning sagas-late shop"),
+    (|world| sagas(world).late_instances = 1, "warning events-late shop"),
     (|world| sagas(world).needing_operator = 1, "warning sagas-need-operator shop"),
     (|world| sagas(world).restored = 1, "warning sagas-need-operator shop"),
     (|world| certify(world, NOW_S + 40 * DAY_S), ""),

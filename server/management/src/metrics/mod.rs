@@ -186,7 +186,7 @@ fn sagas(text: &mut MetricsText, server: &Server) {
     let help = "Requests to the services of sagas, with repetitions.";
     family("quorate_sagas_calls_total", "counter", help, |counters| &counters.calls);
     family("quorate_sagas_driven", "gauge", "Sagas that this member drives.", |counters| &counters.driven);
-    let help = "Those that make no progress by themselves.";
+    let help = "This member's share of the sagas that make no progress by themselves.";
     family("quorate_sagas_needing_operator", "gauge", help, |counters| &counters.stuck);
     let help = "Replies that were deleted unread, or that their saga cannot use.";
     family("quorate_sagas_lost_replies_total", "counter", help, |counters| &counters.lost_replies.total);

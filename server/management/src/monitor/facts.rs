@@ -306,6 +306,7 @@ fn saga_status(keyspace: String, counters: &SagaCounters) -> SagaStatus {
         late: read(&counters.late),
         needing_operator: read(&counters.stuck),
         restored: read(&counters.restored),
+        late_instances: read(&counters.late_instances),
         lost_replies: counters.lost_replies.recent(),
         failed_reads: counters.failed_reads.recent(),
     }

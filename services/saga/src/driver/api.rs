@@ -75,7 +75,7 @@ async fn handle(sagas: &Sagas, route: &Route<Action>, request: &Request) -> Resu
     match action {
         Action::PutChoreography => {
             permit(sagas, Right::DefineChoreography, name)?;
-            choreographies::define(store, name, body).await.map_err(store_failed)
+            sagas.choreographies.define(store, name, body).await.map_err(store_failed)
         }
         Action::AddEvent => {
             permit(sagas, Right::Signal, name)?;

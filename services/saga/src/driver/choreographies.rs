@@ -1,6 +1,11 @@
 //! Instances of choreographies as JSON: `/v1/sagas/choreographies/NAME`, as described in `docs/reference/sagas.md`.
 //! Events arrive in the format of CloudEvents.
+//!
+//! An instance that waits for an event with a time limit has a key in the index, so drivers count the late ones without
+//! reading any instance.
 
+use crate::index::queued_key;
+use crate::keys::EXPECTED;
 use crate::{CHOREOGRAPHIES, Choreography, INSTANCES, Instance, Missing, ObservedEvent};
 use http::{HeaderMap, StatusCode};
 use percent_encoding::percent_decode;
@@ -108,22 +113,48 @@ impl Choreographies {
             let text = format!("names and ids have up to {NAME_LEN_MAX_BYTES} bytes");
             return Ok(json_error(ErrorCode::InvalidRequest, &text));
         }
-        let key = format!("{INSTANCES}{name}/{}", escaped(&subject));
+
         let event = ObservedEvent { name: kind.into_owned(), id: id.into_owned(), at_ms: now_ms() };
+        let choreography = choreography(record_store, name).await?;
+        let is_new =
+            self.update(record_store, name, choreography.as_ref(), &escaped(&subject), Some(&event)).await?;
+        Ok(json_response(StatusCode::OK, &EventAdded { is_new }))
+    }
+
+    /// Adds an event to an instance, and updates its key in the index. Returns whether the event is new.
+    async fn update(
+        &self,
+        record_store: &dyn RecordStore,
+        name: &str,
+        choreography: Option<&Choreography>,
+        subject: &str,
+        event: Option<&ObservedEvent>,
+    ) -> Result<bool, RecordStoreError> {
+        let key = format!("{INSTANCES}{name}/{subject}");
+        let index_key = |due_ms| queued_key(&format!("{EXPECTED}{name}/"), due_ms, subject);
         for _ in 0..ROUNDS_MAX {
             let found = record_store.get(&key).await?;
             let revision = found.as_ref().map_or(0, |entry| entry.revision);
             let mut instance: Instance = found.as_ref().map(read).transpose()?.unwrap_or_default();
-            if !instance.add(event.clone()) {
-                return Ok(json_response(StatusCode::OK, &EventAdded { is_new: false }));
+
+            let is_new = event.is_some_and(|event| instance.add(event.clone()));
+            let due_ms = choreography.and_then(|choreography| instance.due_ms(choreography));
+            let listed_ms = std::mem::replace(&mut instance.listed_ms, due_ms);
+            if !is_new && listed_ms == due_ms {
+                return Ok(false);
             }
-            let conditions = vec![Condition { key: key.clone(), revision }];
+
+            // Both keys have the same lease, so they expire together.
             let lease = Some(self.leases.take(record_store).await?);
-            let writes = vec![Write::Put { key: key.clone(), value: json_of(&instance), lease }];
+            let mut writes = vec![Write::Put { key: key.clone(), value: json_of(&instance), lease }];
+            writes.extend(
+                listed_ms.filter(|_| listed_ms != due_ms).map(|ms| Write::Delete { key: index_key(ms) }),
+            );
+            writes.extend(due_ms.map(|ms| Write::Put { key: index_key(ms), value: Bytes::new(), lease }));
+
+            let conditions = vec![Condition { key: key.clone(), revision }];
             match record_store.commit(Commit { conditions, writes }).await {
-                Ok(Committed::At(_)) => {
-                    return Ok(json_response(StatusCode::OK, &EventAdded { is_new: true }));
-                }
+                Ok(Committed::At(_)) => return Ok(is_new),
                 Ok(Committed::Conflict(_)) => {}
                 Err(error) => {
                     self.leases.forget().await;
@@ -133,21 +164,37 @@ impl Choreographies {
         }
         Err(RecordStoreError::Unavailable("too many others change this instance at once".to_owned()))
     }
-}
 
-pub(crate) async fn define(
-    record_store: &dyn RecordStore,
-    name: &str,
-    body: &[u8],
-) -> Result<Response, RecordStoreError> {
-    let choreography = match Choreography::parse(&String::from_utf8_lossy(body)) {
-        Ok(choreography) => choreography,
-        Err(error) => return Ok(json_error(ErrorCode::InvalidRequest, &error.to_string())),
-    };
-    let key = format!("{CHOREOGRAPHIES}{name}");
-    let writes = vec![Write::Put { key, value: json_of(&choreography), lease: None }];
-    record_store.commit(Commit { conditions: Vec::new(), writes }).await?;
-    Ok(json_response(StatusCode::OK, &Named { name }))
+    /// Saves a choreography, and applies its time limits to the instances that exist.
+    pub(crate) async fn define(
+        &self,
+        record_store: &dyn RecordStore,
+        name: &str,
+        body: &[u8],
+    ) -> Result<Response, RecordStoreError> {
+        let choreography = match Choreography::parse(&String::from_utf8_lossy(body)) {
+            Ok(choreography) => choreography,
+            Err(error) => return Ok(json_error(ErrorCode::InvalidRequest, &error.to_string())),
+        };
+        let key = format!("{CHOREOGRAPHIES}{name}");
+        let writes = vec![Write::Put { key, value: json_of(&choreography), lease: None }];
+        record_store.commit(Commit { conditions: Vec::new(), writes }).await?;
+
+        let prefix = format!("{INSTANCES}{name}/");
+        let mut after = String::new();
+        loop {
+            let page = record_store.scan(&prefix, &after, PAGE_LEN, Freshness::Linearizable).await?;
+            let Some(last) = page.last() else { return Ok(json_response(StatusCode::OK, &Named { name })) };
+            after.clone_from(&last.key);
+
+            for entry in &page {
+                if read::<Instance>(entry).is_ok_and(|found| found.listed_ms != found.due_ms(&choreography)) {
+                    self.update(record_store, name, Some(&choreography), &entry.key[prefix.len()..], None)
+                        .await?;
+                }
+            }
+        }
+    }
 }
 
 /// The events that should follow each other. Without a definition, nothing is expected.
@@ -209,6 +256,8 @@ pub(crate) async fn list(
 #[cfg(test)]
 mod tests {
     use super::Choreographies;
+    use crate::driver::sweep::census;
+    use crate::index::Turns;
     use http::Request;
     use quorate_record_store::MemoryRecordStore;
     use quorate_types::Bytes;
@@ -224,7 +273,7 @@ mod tests {
                     headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
                 let request = request.body(Bytes::from_static(body.as_bytes())).expect("valid");
                 let response = match (method, path) {
-                    ("PUT", _) => super::define(&record_store, path[0], request.body()).await,
+                    ("PUT", _) => choreographies.define(&record_store, path[0], request.body()).await,
                     ("POST", _) => choreographies.add(&record_store, path[0], request.headers()).await,
                     (_, [name, id]) => super::show(&record_store, name, id).await,
                     _ => super::list(&record_store, path[0], true).await,
@@ -247,5 +296,12 @@ mod tests {
         assert_eq!(send_request("PUT", &["order"], &[], defined).await.0, 200);
         let (status, shown) = send_request("GET", &["order", "a/7"], &[], "").await;
         assert!(status == 200 && shown.contains(r#""name":"sent""#), "{shown}");
+
+        let turns = Turns { own: 1, drivers: vec![1], now_ms: u64::MAX };
+        let late = async || census(&record_store, &turns).await.expect("the store works").late_instances;
+        assert_eq!(late().await, 1, "the limit also applies to an earlier event");
+        let sent = [event[0], ("ce-type", "sent"), ("ce-id", "e2")];
+        assert_eq!(send_request("POST", &["order"], &sent, "").await.0, 200);
+        assert_eq!(late().await, 0);
     }
 }
