@@ -61,7 +61,7 @@ async function barAction(db, saga, step) {
 async function saved(db, row) {
   const [saga, step, operation] = row;
   const [found] = (await db.query(`SELECT requested_by, status, response FROM saga_operation ${ROW}`, row)).rows;
-  if (found.requested_by !== operation) return { status: 410, body: { detail: "this step was undone before" } };
+  if (found.requested_by !== operation) return { status: 410, body: { type: "step-undone", detail: "this step was undone before" } };
   if (found.status === null) throw new Error(`the row of ${saga}/${step} in saga_operation has no response: an effect must not commit`);
   return { status: found.status, body: parse(found.response) };
 }

@@ -105,7 +105,7 @@ async def _saved(transaction: _Transaction, row: tuple[str, str, str]) -> tuple[
     select = f"SELECT requested_by, status, response FROM saga_operation {ROW}"
     requested_by, status, response = await transaction.row(select, *row)
     if requested_by != operation:
-        return 410, {"detail": "this step was undone before"}
+        return 410, {"type": "step-undone", "detail": "this step was undone before"}
     if status is None:
         raise RuntimeError(f"the row of {saga}/{step} in saga_operation has no response: an effect must not commit")
     return status, loads(response)

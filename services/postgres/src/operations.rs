@@ -21,7 +21,7 @@ const BAR_DONE: &str = "UPDATE saga_operation SET requested_by = 'compensation'
 const SELECT: &str = "SELECT requested_by, response FROM saga_operation
     WHERE saga = $1 AND step = $2 AND operation = $3";
 /// The response to a step that arrives after it was undone: HTTP status 410, "gone".
-const TOO_LATE: (u16, &str) = (410, r#"{"title": "this step was undone before"}"#);
+const TOO_LATE: (u16, &str) = (410, r#"{"type": "step-undone", "detail": "this step was undone before"}"#);
 
 /// A saga repeats its request until the response is a success or a refusal. So any other one must not be saved.
 fn ending(response: &Response, refusals: &[String]) -> Ending {

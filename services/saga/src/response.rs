@@ -5,6 +5,7 @@
 //! | 2xx | done; the body is the step's result |
 //! | 202 | not done yet: retry |
 //! | 4xx that the definition lists in `refusals` | refused: the saga is undone |
+//! | 410 with the type `step-undone` | as a refusal, if the step has an `undo` |
 //! | 409 | an earlier attempt is still in progress: retry |
 //! | 408, 425, 429, 5xx, no response | unknown: retry |
 //! | anything else | a bug in the service or the definition: report it to an operator, and meanwhile retry |
@@ -15,6 +16,9 @@ use quorate_idempotency::is_refusal;
 use quorate_resilience::Outcome;
 use quorate_types::bug;
 use std::time::Duration;
+
+/// The type of the response to an action that comes after its compensation, with status 410.
+const STEP_UNDONE: &str = "step-undone";
 
 /// How a call ended.
 #[derive(Clone, PartialEq, Debug)]
@@ -33,6 +37,12 @@ pub enum CallResult {
 }
 
 impl CallResult {
+    /// Whether the service says that it has undone this step. Only a saga from a backup does not know that.
+    pub(crate) fn is_undone(&self) -> bool {
+        let is_meant = |body: &Json| body.get("type").and_then(Json::as_str) == Some(STEP_UNDONE);
+        matches!(self, CallResult::Response { status: 410, body, .. } if is_meant(body))
+    }
+
     /// What it says about the state of the service.
     pub(crate) fn outcome(&self) -> Outcome {
         match self {

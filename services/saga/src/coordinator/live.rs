@@ -208,6 +208,11 @@ impl ActiveSaga {
     /// Interprets the result of a call. A response without a value that is needed later does not count: otherwise, the
     /// saga would advance to a step that can never be called.
     pub(super) fn meaning(&self, at: usize, operation: Operation, response: CallResult) -> ResponseKind {
+        let can_be_undone = operation == Operation::Action && self.definition.steps[at].undo.is_some();
+        if can_be_undone && response.is_undone() {
+            return ResponseKind::Refused("its service has undone it before".to_owned());
+        }
+
         let refusals = self.saga.refusals(&self.definition, at, operation);
         let meaning = meaning(response, refusals, self.definition.result_len_max_bytes());
         let ResponseKind::Done(result) = &meaning else { return meaning };

@@ -829,3 +829,16 @@ fn a_restored_saga_calls_nobody_until_an_operator_decides() {
     let urls: Vec<&str> = node.calls.iter().map(|call| &*call.url).collect();
     assert_eq!(urls, ["http://a/cancel"]);
 }
+
+#[test]
+fn a_saga_follows_a_service_that_has_undone_its_step() {
+    let record_store = MemoryRecordStore::default();
+    let mut node = Node::new("n1", 1, &record_store);
+    node.start(json!({ "city": "Rome" }));
+    node.respond_with(CallResult::Response {
+        status: 410,
+        retry_after: None,
+        body: json!({ "type": "step-undone" }),
+    });
+    assert_eq!((node.status(), node.calls.len()), (Status::Compensated, 1));
+}
