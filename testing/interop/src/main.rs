@@ -92,8 +92,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let Some((_, run)) = COMMANDS.iter().find(|(known, _)| *known == name) else {
-        COMMANDS.iter().for_each(|(name, _)| println!("{name}"));
-        return ExitCode::from(u8::from(name != "help"));
+        eprintln!("unknown command: `cargo xtask help` lists them");
+        return ExitCode::FAILURE;
     };
     match run(&xtask::repository(), &arguments.collect::<Vec<_>>()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -101,5 +101,17 @@ fn main() -> ExitCode {
             eprintln!("{name}: {reason}");
             ExitCode::FAILURE
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    /// With an integration test, `cargo test` would build this large program twice.
+    #[test]
+    fn xtask_names_every_test() {
+        let named: BTreeSet<&str> = xtask::interop::INTEROP_TESTS.iter().map(|test| test.name).collect();
+        assert_eq!(BTreeSet::from(super::COMMANDS.map(|(name, _)| name)), named);
     }
 }
