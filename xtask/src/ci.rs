@@ -46,10 +46,11 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     background.push(ci.start("docs", with_niceness(NEEDED_SOON, &docs))?);
 
     // The README's command runs with its small counts. Then all tests run with their full counts.
-    let [mut waiting, computing] = ci.full_tests()?;
+    let FullTests { computing, mut scaled, mut slow } = ci.full_tests()?;
     background.push(ci.start("random-tests", with_niceness(NEEDED_SOON, &computing))?);
     report.step("quick-tests", || steps::run(&mut ci.cargo("test", "--no-fail-fast")))?;
-    report.step("slow-tests", || steps::run(&mut waiting))?;
+    report.step("slow-tests", || steps::run(&mut slow))?;
+    report.step("scaled-tests", || steps::run(&mut scaled))?;
     for check in background {
         report.step(check.name(), || check.finish(ExitStatus::success))?;
     }
@@ -83,6 +84,15 @@ struct Ci<'a> {
     programs: PathBuf,
 }
 
+struct FullTests {
+    /// For the crates whose tests start no server, so that a low priority causes no timeout.
+    computing: Command,
+    /// For the other crates with seeds or cases.
+    scaled: Command,
+    /// For the rest. Their quick tests do not depend on the scale, so they need not run again.
+    slow: Command,
+}
+
 impl Ci<'_> {
     fn cargo(&self, subcommand: &str, flag: &str) -> Command {
         let arguments = [subcommand, flag, "--locked", "--profile", PROFILE];
@@ -91,24 +101,35 @@ impl Ci<'_> {
         command
     }
 
-    /// Two commands that together run all tests: for the crates with servers, and for those that only compute.
-    fn full_tests(&self) -> Result<[Command; 2], String> {
+    /// The commands for all tests that the README's command leaves out or scales down.
+    fn full_tests(&self) -> Result<FullTests, String> {
         let tree = Tree::read(self.root).map_err(|source| format!("cannot read the manifests: {source}"))?;
-        let [mut waiting, mut computing] = [(); 2].map(|()| self.cargo("test", "--no-fail-fast"));
+        let [mut computing, mut scaled, mut slow] = [(); 3].map(|()| self.cargo("test", "--no-fail-fast"));
 
-        waiting.arg("--workspace");
-        for name in computing_crates(&tree) {
-            waiting.args(["--exclude", &name]);
-            computing.args(["--package", &name]);
+        for (name, dir) in tree.crates() {
+            let manifest = &tree.file(&format!("{dir}/Cargo.toml")).expect("each crate has one").text;
+            let mut sources = tree.ending(".rs").filter(|file| file.path.starts_with(&format!("{dir}/")));
+            let command = if manifest.contains("[workspace") {
+                continue;
+            } else if !FOR_SERVERS.iter().any(|library| manifest.contains(library)) {
+                &mut computing
+            } else if sources.any(|file| file.text.contains("quorate_testkit")) {
+                &mut scaled
+            } else {
+                &mut slow
+            };
+            command.args(["--package", &name]);
         }
 
-        for command in [&mut waiting, &mut computing] {
-            command
-                .args(["--tests", "--", "--include-ignored"])
-                .envs([steps::FULL_SCALE])
-                .env_remove("TEST_SEED");
+        let groups = [
+            (&mut computing, "--include-ignored"),
+            (&mut scaled, "--include-ignored"),
+            (&mut slow, "--ignored"),
+        ];
+        for (command, selection) in groups {
+            command.args(["--tests", "--", selection]).envs([steps::FULL_SCALE]).env_remove("TEST_SEED");
         }
-        Ok([waiting, computing])
+        Ok(FullTests { computing, scaled, slow })
     }
 
     fn trial(&self, name: &str, arguments: &[&str]) -> Result<(), String> {
@@ -155,19 +176,6 @@ impl Ci<'_> {
         let failures: Vec<String> = results.filter_map(Result::err).collect();
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
     }
-}
-
-/// The crates of the workspace whose tests start no server, so that a low priority causes no timeout.
-fn computing_crates(tree: &Tree) -> Vec<String> {
-    let mut names = Vec::new();
-    for (name, dir) in tree.crates() {
-        let manifest = &tree.file(&format!("{dir}/Cargo.toml")).expect("each crate has one").text;
-        let is_member = !manifest.contains("[workspace");
-        if is_member && !FOR_SERVERS.iter().any(|library| manifest.contains(library)) {
-            names.push(name);
-        }
-    }
-    names
 }
 
 /// Installs other programs while the build runs. Without them, some tests are skipped, or fail with `CI=true`.
