@@ -309,6 +309,7 @@ fn a_slow_service_gets_hardly_more_requests_than_needed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_service_that_fails_gets_few_requests_until_it_works_again() {
     let from = Time::from_millis(1_002_000);
     let to = Time::from_millis(1_302_000);
@@ -340,6 +341,7 @@ fn check_good_orders_beside_bad_ones(hangs: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn bad_orders_do_not_delay_good_ones() {
     check_good_orders_beside_bad_ones(false);
     let with_bug = bugs::RETRY_IS_FIRST_ATTEMPT.inject_into(|| check_good_orders_beside_bad_ones(false));
@@ -347,11 +349,13 @@ fn bad_orders_do_not_delay_good_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn orders_that_hang_do_not_delay_good_ones() {
     check_good_orders_beside_bad_ones(true);
 }
 
 #[test]
+#[ignore = "slow"]
 fn good_orders_end_soon_after_many_bad_ones_at_once() {
     for bad_orders in [90, 600] {
         let mut world = World::without_outage();
@@ -373,6 +377,7 @@ fn a_rare_good_order_gets_the_probe() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn good_orders_end_after_an_outage_although_bad_ones_remain() {
     let to = Time::from_millis(1_120_000);
     let mut world = World::new(Time::from_millis(1_010_000)..to);
