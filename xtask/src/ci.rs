@@ -37,6 +37,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let mut background = ci.start_background()?;
     report.step("install", || installation.join().map_err(|_| "it has panicked".to_owned()))?;
     report.step("clients", || ci.check_clients(is_full))?;
+    report.step("shop", || ci.trial("shop", &[]))?;
     report.step("soak", || ci.trial("soak", &["--smoke"]))?;
     report.step("clippy", || test_build.finish(ExitStatus::success))?;
 

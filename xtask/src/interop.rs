@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 33] = [
+pub const INTEROP_TESTS: [Trial; 34] = [
     Trial {
         name: "backup",
         about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
@@ -129,6 +129,10 @@ pub const INTEROP_TESTS: [Trial; 33] = [
     Trial {
         name: "saga-timers",
         about: "measure what a million waiting sagas cost, and how late timers fire after a node is killed",
+    },
+    Trial {
+        name: "shop",
+        about: "run the example shop in both styles while services and a node are killed, and after a restore; then audit it",
     },
     Trial {
         name: "soak",

@@ -36,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 /// Files of the repository that commands in documents use.
-const USED: [&str; 6] = ["clients", "keyspaces.toml", "services", "store", "testing", "tools"];
+const USED: [&str; 7] = ["clients", "examples", "keyspaces.toml", "services", "store", "testing", "tools"];
 /// Other programs. Blocks that need a missing one are skipped, which fails with `CI=true`.
 const TOOLS: [&str; 7] = ["curl", "etcdctl", "node", "openssl", "psql", "python3", "redis-cli"];
 /// These may be missing in CI, too. `cargo xtask etcd-programs` tests them.

@@ -36,6 +36,7 @@ mod redis_differences;
 mod redis_packages;
 mod redis_smoke;
 mod redis_suite;
+mod shop;
 mod soak;
 mod splits;
 mod teams;
@@ -48,7 +49,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 33] = [
+const COMMANDS: [(&str, Run); 34] = [
     ("backup", backup::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
@@ -78,6 +79,7 @@ const COMMANDS: [(&str, Run); 33] = [
     ("scaling", faults::scaling::run),
     ("growth", splits::growth),
     ("split-speed", splits::speed),
+    ("shop", shop::run),
     ("soak", soak::run),
     ("teams", teams::run),
     ("upgrade", upgrade::run),

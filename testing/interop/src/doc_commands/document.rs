@@ -4,7 +4,8 @@
 pub(super) const BUILD_DIR: &str = "target/debug/";
 const COMMENT: &str = "<!-- sh: ";
 /// Commands that start a server, and what they print when it is ready.
-const READY_WORDS: [(&str, &str); 6] = [
+const READY_WORDS: [(&str, &str); 7] = [
+    ("python3 examples/shop/shop.py", "The shop is ready"),
     ("quorate up", "Ctrl-C stops the cluster"),
     ("quorate serve", "ready"),
     ("quorate service gateway", "serves clients"),
