@@ -74,7 +74,7 @@ impl CredentialArgs {
 /// A service writes its events into a table, in the transaction that changes its data. This command sends them to an
 /// HTTP service, to Kafka, or to streams or lists of a Redis server. Each event arrives at least once, and after the
 /// earlier ones of its aggregate. The columns are those of Debezium's outbox event router. If several relays run, one
-/// is active, and the others take over when it ends.
+/// is active, and the others take over when it ends. Each event has one target: a relay with another one is refused.
 ///
 /// Each URL can contain a login as USER:PASSWORD@, and secrets as {env:NAME} or {file:PATH}.
 #[derive(clap::Args, Debug)]
@@ -85,6 +85,7 @@ impl CredentialArgs {
   quorate service relay postgres://shop@db/shop --to redis://127.0.0.1:6379 --list-key 'events.{aggregatetype}'
   quorate service relay postgres://shop@db/shop --to http://mailer:8080/events --slot outbox --setup
   quorate service relay postgres://shop@db/shop --to https://mailer/events --header 'Authorization: Bearer {env:TOKEN}'
+  quorate service relay postgres://shop@db/shop --to http://new-mailer:8080/events --retarget
   quorate service relay postgres://shop@db/shop --list-dead
   quorate service relay postgres://shop@db/shop --resend-dead='HTTP status 500'
   quorate service relay --print-sql | psql postgres://shop@db/shop
@@ -114,9 +115,12 @@ pub(super) struct Args {
     /// slot, drop it with pg_drop_replication_slot.
     #[arg(long, value_name = "NAME")]
     slot: Option<Slot>,
-    /// Create what is missing: the table, the column that gives its events an order, and the replication slot
+    /// Create what is missing: the tables, the column that gives events an order, and the replication slot
     #[arg(long)]
     setup: bool,
+    /// Make --to the new target of the events, and exit; waits until you have stopped the relays of the old target
+    #[arg(long, conflicts_with_all = ["dead", "print_sql"])]
+    retarget: bool,
     /// Append the events to this stream of the Redis server [default: outbox.event.{aggregatetype}]
     #[arg(long, value_name = "KEY", conflicts_with = "list")]
     stream: Option<String>,
@@ -232,6 +236,11 @@ json!({ "id": id, "aggregate": aggregate, "type": kind, "reason": reason, "since
             tls,
             tracer: traces.tracer("relay")?,
         };
+        if self.retarget {
+            let changed = quorate_relay::retarget(&config, &options, &target).await;
+            return changed.map_err(|error| Failure::new(error.to_string()));
+        }
+
         let mut signals = StopSignals::of_service()?;
         let metrics = Arc::new(Metrics::default());
         if let Some(address) = self.listen_metrics {

@@ -122,11 +122,9 @@ fn one_relay_starts_a_saga_for_each_order() {
 
     // The other event takes the way through a stream.
     let redis = format!("redis://{}", cluster[0].addresses.redis);
-    assert!(
-        run(&["service", "relay", &database, "--to", &redis, "--stream", "events", "--until-empty"])
-            .status
-            .success()
-    );
+    let relay = ["service", "relay", &database, "--to", &redis, "--stream", "events", "--until-empty"];
+    assert!(!run(&relay).status.success(), "it would also take the events of the first relay");
+    assert!(run(&[&relay[..], &["--type", "Shipped"]].concat()).status.success());
     for (kind, status) in [("Placed", 404), ("Shipped", 200)] {
         let line = format!(
             "service consume {redis} --to {redis} --stream events --name {kind} --type {kind} --until-end --post {to}"

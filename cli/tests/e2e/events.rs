@@ -114,6 +114,7 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
             quorate_relay::OUTBOX_SQL
         );
         assert!(Command::new("psql").args([&database, "-qc", &insert]).output().unwrap().status.success());
+        succeed(format!("service relay {database} --retarget --to {to}"));
         succeed(format!("service relay {database} --until-empty --to {to}"));
     };
     let consume = |stream: &str, name: &str, action: &str| {

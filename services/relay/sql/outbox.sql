@@ -19,3 +19,11 @@ CREATE TABLE IF NOT EXISTS outbox_dead (
     reason text NOT NULL,
     died_at timestamptz NOT NULL DEFAULT now()
 );
+
+-- Where the relays send the events. A relay with another target is refused.
+CREATE TABLE IF NOT EXISTS outbox_targets (
+    type text NOT NULL,                     -- empty for all types without a row of their own
+    slot text NOT NULL,                     -- empty for a relay that reads the table
+    target text NOT NULL,
+    PRIMARY KEY (type, slot)
+);

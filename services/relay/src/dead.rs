@@ -77,7 +77,7 @@ impl DeadLetters {
     /// # Errors
     /// If the database refuses one of them. Nothing was changed then.
     pub async fn resend(&self, text: &str) -> Result<u64, DatabaseError> {
-        let Table { name, dead } = &self.table;
+        let Table { name, dead, .. } = &self.table;
         let shared = self.server.in_time(TIMEOUT, self.client.query_one(SHARED, &[name, dead])).await?;
         let columns: String = shared.try_get(0)?;
         let values: String = shared.try_get(1)?;

@@ -1,6 +1,7 @@
 //! Where the brokers of Apache Kafka are, and how to log in.
 
 use crate::server_url::ServerUrl;
+use crate::target::TargetId;
 use quorate_http::Query;
 use quorate_tls::{Connector, TlsOptions};
 use rskafka::client::error::Error;
@@ -41,6 +42,10 @@ impl Brokers {
             tls: tls.transpose().map_err(|_| "the certificates for TLS cannot be read")?,
         };
         Ok((brokers, path.to_owned()))
+    }
+
+    pub(crate) fn id_of(&self, topic: &str) -> TargetId {
+        TargetId::new("kafka", &self.addresses, topic)
     }
 
     /// Waits until a broker responds.

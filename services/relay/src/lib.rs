@@ -19,6 +19,7 @@ mod outbox;
 mod pgoutput;
 mod redis;
 mod relay;
+mod routes;
 mod schedule;
 mod secret;
 mod server_url;
@@ -30,7 +31,8 @@ pub use consumer::{
 pub use dead::{DeadLetter, DeadLetters};
 pub use log::Slot;
 pub use outbox::{INBOX_SQL, OUTBOX_SQL, Table};
-pub use relay::{Metrics, Options, RelayError, run};
+pub use relay::{Metrics, Options, RelayError, retarget, run};
+pub use routes::RouteConflict;
 pub use schedule::{Aggregate, Event, Format, GiveUp, Outcome};
 pub use secret::{SecretError, url_with_secrets};
 pub use target::{Credentials, CredentialsError, Target, TargetError};

@@ -59,6 +59,10 @@ impl FromStr for Slot {
 }
 
 impl Slot {
+    pub(crate) fn name(&self) -> &str {
+        &self.0
+    }
+
     fn unfinished(&self) -> String {
         format!("{}{NEW}", self.0)
     }

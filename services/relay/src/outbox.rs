@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::time::Duration;
 use tokio_postgres::{Client, Config, Row};
 
-/// Creates the table for events, and the one for dead letters.
+/// Creates the table for events, and those for dead letters and targets.
 pub const OUTBOX_SQL: &str = include_str!("../sql/outbox.sql");
 /// Creates the table in which a consumer remembers events.
 pub const INBOX_SQL: &str = include_str!("../sql/inbox.sql");
@@ -45,9 +45,10 @@ fn quoted(name: &str) -> String {
 /// The name of a table, with or without its schema.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Table {
-    /// As SQL, and the same for the table of dead letters.
+    /// As SQL, and the same for the tables of dead letters and targets.
     pub(crate) name: String,
     pub(crate) dead: String,
+    targets: String,
 }
 
 impl FromStr for Table {
@@ -59,7 +60,11 @@ impl FromStr for Table {
             return Err("use NAME or SCHEMA.NAME");
         }
         let quoted = |name: &str| name.split('.').map(quoted).collect::<Vec<_>>().join(".");
-        Ok(Table { name: quoted(name), dead: quoted(&format!("{name}_dead")) })
+        Ok(Table {
+            name: quoted(name),
+            dead: quoted(&format!("{name}_dead")),
+            targets: quoted(&format!("{name}_targets")),
+        })
     }
 }
 
@@ -80,6 +85,10 @@ pub(crate) enum SchemaProblem {
     IncompleteDeadLetters(String),
     #[error("the user may not delete published events: run GRANT SELECT, DELETE ON {0} TO ...")]
     NoPrivilege(String),
+    #[error("there is no table {0}, in which relays save their targets: create it, or use --setup")]
+    NoTargets(String),
+    #[error("the user may not save the relay's target: run GRANT SELECT, INSERT, DELETE ON {0} TO ...")]
+    NoTargetsPrivilege(String),
     #[error("there is no replication slot {0}: use --setup to create it")]
     NoSlot(String),
     #[error(
@@ -162,6 +171,11 @@ impl Outbox {
         &self.table.name
     }
 
+    /// As SQL.
+    pub(crate) fn targets_table(&self) -> &str {
+        &self.table.targets
+    }
+
     pub(crate) fn format(&self) -> Format {
         self.format
     }
@@ -182,6 +196,13 @@ impl Outbox {
         Ok(self.client.query_one("SELECT to_regclass($1::text) IS NOT NULL", &[&table]).await?.get(0))
     }
 
+    /// Whether the user has all of these privileges for a table.
+    async fn may(&self, privileges: &[&str], table: &str) -> Result<bool, DatabaseError> {
+        const MAY: &str =
+            "SELECT bool_and(has_table_privilege($1::text, privilege)) FROM unnest($2::text[]) AS privilege";
+        Ok(self.client.query_one(MAY, &[&table, &privileges]).await?.try_get(0)?)
+    }
+
     async fn columns(&self) -> Result<Vec<String>, DatabaseError> {
         const COLUMNS: &str = "SELECT attname::text FROM pg_attribute
             WHERE attrelid = to_regclass($1::text) AND attnum > 0 AND NOT attisdropped";
@@ -191,11 +212,12 @@ impl Outbox {
 
     /// Creates missing tables, and adds the column that the order needs.
     pub(crate) async fn set_up(&self) -> Result<(), DatabaseError> {
-        let Table { name, dead } = &self.table;
+        let Table { name, dead, targets } = &self.table;
         // Several relays can start at once.
         let tables = format!(
             "SELECT pg_advisory_xact_lock(hashtextextended('quorate service relay', 0)); {OUTBOX_SQL}"
         )
+        .replace("EXISTS outbox_targets (", &format!("EXISTS {targets} ("))
         .replace("EXISTS outbox_dead (", &format!("EXISTS {dead} ("))
         .replace("EXISTS outbox (", &format!("EXISTS {name} ("));
         self.client.batch_execute(&tables).await?;
@@ -215,7 +237,7 @@ impl Outbox {
     ) -> Result<Option<SchemaProblem>, DatabaseError> {
         const CACHE: &str = "SELECT seqcache FROM pg_sequence
             WHERE seqrelid = pg_get_serial_sequence($1::text, 'seq')::regclass AND seqcache > 1";
-        let Table { name, dead } = self.table.clone();
+        let Table { name, dead, targets } = self.table.clone();
         let columns = self.columns().await?;
         if columns.is_empty() {
             return Ok(Some(SchemaProblem::NoTable(name)));
@@ -227,10 +249,17 @@ impl Outbox {
         if self.client.query_opt(CACHE, &[&name]).await?.is_some() {
             return Ok(Some(SchemaProblem::CachedSequence(name)));
         }
-        let may_delete = "SELECT has_table_privilege($1::text, 'DELETE')";
-        if !self.client.query_one(may_delete, &[&name]).await?.try_get::<_, bool>(0)? {
+        if !self.may(&["DELETE"], &name).await? {
             return Ok(Some(SchemaProblem::NoPrivilege(name)));
         }
+
+        if !self.exists(&targets).await? {
+            return Ok(Some(SchemaProblem::NoTargets(targets)));
+        }
+        if !self.may(&["SELECT", "INSERT", "DELETE"], &targets).await? {
+            return Ok(Some(SchemaProblem::NoTargetsPrivilege(targets)));
+        }
+
         self.has_trace = columns.iter().any(|column| column == TRACE);
         self.headers = columns.into_iter().filter(|column| is_header(column)).collect();
         self.format = self.payload_format().await?;
@@ -281,7 +310,7 @@ impl Outbox {
     /// Makes sure that the table of dead letters takes all events, whatever types the service has chosen for its
     /// outbox. Returns the SQL that saves a dead letter, or `None` if columns are missing.
     async fn fit_dead_letters(&self) -> Result<Option<String>, DatabaseError> {
-        let Table { name, dead } = &self.table;
+        let Table { name, dead, .. } = &self.table;
         let copied = self.copied().await?;
         let rows = self.client.query(TYPES, &[name, dead, &copied]).await?;
         if rows.len() < copied.len() {

@@ -1,6 +1,7 @@
 //! Where the Redis servers are, and how to log in.
 
 use crate::server_url::ServerUrl;
+use crate::target::TargetId;
 use quorate_redis_client::RedisLink;
 use quorate_resp::Reply;
 use quorate_tls::TlsOptions;
@@ -39,6 +40,11 @@ impl RedisServer {
         };
         let tls = (scheme == "rediss").then(|| tls.clone());
         Ok(RedisServer { addresses, connections: Arc::default(), login, database, tls })
+    }
+
+    /// `kind` is the type of the key.
+    pub(crate) fn id_of(&self, kind: &str, key: &str) -> TargetId {
+        TargetId::new("redis", &self.addresses, &format!("{}?{kind}={key}", self.database))
     }
 
     /// Connects to the next node. After an error, try again.

@@ -2,6 +2,7 @@
 
 use crate::log::{self, Log, Slot};
 use crate::outbox::{Exchange, Outbox, SchemaProblem, TIMEOUT, Table, busy_keys};
+use crate::routes::{Route, RouteConflict};
 use crate::schedule::{Event, GiveUp, Outcome, Removal, Schedule};
 use crate::target::Target;
 use quorate_postgres::DatabaseError;
@@ -84,6 +85,8 @@ pub enum RelayError {
     SchemaProblem(String),
     #[error("{0}")]
     LostSlot(String),
+    #[error(transparent)]
+    RouteConflict(#[from] RouteConflict),
 }
 
 impl From<SchemaProblem> for RelayError {
@@ -98,7 +101,8 @@ impl From<SchemaProblem> for RelayError {
 /// Publishes events until `stop` is ready. Then it waits for the events in flight.
 ///
 /// # Errors
-/// If the table cannot be used, or the first connection is refused. Later errors are logged, and it tries again.
+/// If the events have another target, the table cannot be used, or the first connection is refused. Later errors are
+/// logged, and it tries again.
 /// A lost slot is an error only with `until_empty`: a relay that has ended could not show it in its metrics.
 pub async fn run(
     config: &Config,
@@ -120,6 +124,7 @@ pub async fn run(
         was_ever_active |= was_active;
         let error = match session {
             Ok(()) => return Ok(()),
+            Err(error @ RelayError::RouteConflict(_)) => return Err(error),
             Err(error @ RelayError::LostSlot(_)) if options.until_empty => return Err(error),
             Err(RelayError::LostSlot(error)) => {
                 if !metrics.is_slot_lost.swap(true, Ordering::Relaxed) {
@@ -142,6 +147,29 @@ pub async fn run(
     }
 }
 
+/// Makes `target` the receiver of the events that `options` select, including those that wait. It publishes nothing,
+/// and waits until no relay is active for these events. From then on, relays with the old target are refused.
+///
+/// # Errors
+/// If the tables cannot be used, or other events are read through the slot.
+pub async fn retarget(config: &Config, options: &Options, target: &Target) -> Result<(), RelayError> {
+    let outbox = open(config, options).await?;
+    let server = outbox.server();
+
+    let mut is_announced = false;
+    while !server.in_time(TIMEOUT, outbox.lock()).await? {
+        if !std::mem::replace(&mut is_announced, true) {
+            tracing::warn!("a relay is active: the target changes when you have stopped it and its standbys");
+        }
+        sleep(STANDBY).await;
+    }
+
+    let route = Route::new(&options.types, options.slot.as_ref(), target.id());
+    server.in_time(TIMEOUT, route.replace(&outbox)).await??;
+    tracing::info!(to = %target.id(), "the events have a new target: start the relay without --retarget");
+    Ok(())
+}
+
 /// Relays over one connection.
 async fn session<S: Future<Output = ()>>(
     config: &Config,
@@ -151,7 +179,7 @@ async fn session<S: Future<Output = ()>>(
     mut stop: Pin<&mut S>,
 ) -> Result<(), RelayError> {
     let outbox = tokio::select! {
-        outbox = ready(config, options, metrics) => outbox?,
+        outbox = ready(config, options, target, metrics) => outbox?,
         () = stop.as_mut() => return Ok(()),
     };
     let server = outbox.server().clone();
@@ -170,16 +198,33 @@ async fn session<S: Future<Output = ()>>(
     Ok(Active::new(source, options, target, metrics).run(options.until_empty, stop).await?)
 }
 
-/// Connects, and waits until no other relay is active.
-async fn ready(config: &Config, options: &Options, metrics: &Metrics) -> Result<Arc<Outbox>, RelayError> {
+/// Connects, and checks the tables.
+async fn open(config: &Config, options: &Options) -> Result<Outbox, RelayError> {
     let mut outbox = Outbox::open(config, &options.tls, &options.table, &options.types).await?;
     let server = outbox.server().clone();
     if options.set_up {
         server.in_time(SETUP_TIMEOUT, outbox.set_up()).await?;
     }
-    if let Some(unfit) = server.in_time(TIMEOUT, outbox.check(options.give_up.is_some())).await? {
-        return Err(unfit.into());
+    match server.in_time(TIMEOUT, outbox.check(options.give_up.is_some())).await? {
+        Some(unfit) => Err(unfit.into()),
+        None => Ok(outbox),
     }
+}
+
+/// Connects, and waits until no other relay is active.
+async fn ready(
+    config: &Config,
+    options: &Options,
+    target: &Target,
+    metrics: &Metrics,
+) -> Result<Arc<Outbox>, RelayError> {
+    let mut outbox = open(config, options).await?;
+    let server = outbox.server().clone();
+
+    // A relay with another target is refused now, and not when the active one fails.
+    let route = Route::new(&options.types, options.slot.as_ref(), target.id());
+    server.in_time(TIMEOUT, route.claim(&outbox)).await??;
+
     let mut is_announced = false;
     while !server.in_time(TIMEOUT, outbox.lock()).await? {
         if !std::mem::replace(&mut is_announced, true) {
@@ -189,6 +234,10 @@ async fn ready(config: &Config, options: &Options, metrics: &Metrics) -> Result<
         // The active relay reports it.
         metrics.is_slot_lost.store(false, Ordering::Relaxed);
     }
+
+    // The events may have a new target by now. From here on, the lock prevents that.
+    server.in_time(TIMEOUT, route.claim(&outbox)).await??;
+
     if let Some(slot) = &options.slot {
         server.in_time(log::TIMEOUT, log::check(&outbox, slot, options.set_up)).await??;
         metrics.is_slot_lost.store(false, Ordering::Relaxed);

@@ -2,12 +2,14 @@
 
 mod credentials;
 mod http;
+mod id;
 mod kafka;
 mod login;
 mod redis;
 
 pub use self::credentials::{Credentials, CredentialsError};
 pub(crate) use self::http::HttpTarget;
+pub(crate) use self::id::TargetId;
 
 use self::kafka::KafkaTarget;
 use self::redis::RedisTarget;
@@ -76,6 +78,14 @@ impl Target {
         match self.0 {
             Kind::Http(target) => Some(target),
             Kind::Kafka(_) | Kind::Redis(_) => None,
+        }
+    }
+
+    pub(crate) fn id(&self) -> &TargetId {
+        match &self.0 {
+            Kind::Http(target) => target.id(),
+            Kind::Kafka(target) => target.id(),
+            Kind::Redis(target) => target.id(),
         }
     }
 

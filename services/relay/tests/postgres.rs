@@ -9,7 +9,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_redis_oracle::Server;
-use quorate_relay::{DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, RelayError, Target, run};
+use quorate_relay::{DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, RelayError, Target, retarget, run};
 use quorate_resp::Protocol;
 use quorate_tls::TlsOptions;
 use quorate_types::Bytes;
@@ -95,7 +95,11 @@ struct Running {
 }
 
 fn start(database: &str, url: &str, options: Options) -> Running {
-    start_to(database, Target::new(url, None, None, &TlsOptions::default(), TIMEOUT).unwrap(), options)
+    start_to(database, target(url), options)
+}
+
+fn target(url: &str) -> Target {
+    Target::new(url, None, None, &TlsOptions::default(), TIMEOUT).unwrap()
 }
 
 fn start_to(database: &str, target: Target, options: Options) -> Running {
@@ -244,6 +248,7 @@ async fn a_redis_server_gets_lists_and_streams() {
         insert(&client, "a", r#"{"n": 12345678901234567890}"#).await;
         insert(&client, "a", "2").await;
         let target = Target::new(&url, None, list, &TlsOptions::default(), TIMEOUT).unwrap();
+        retarget(&database.parse().unwrap(), &options(), &target).await.unwrap();
         start_to(&database, target, options()).task.await.unwrap().unwrap();
     }
     let mut connection = redis.connect(Protocol::Resp2);
@@ -334,4 +339,113 @@ async fn a_lost_slot_is_an_alarm_until_it_is_replaced() {
     assert!(!relay.metrics.is_slot_lost.load(Ordering::Relaxed));
     relay.stop.send(()).unwrap();
     relay.task.await.unwrap().unwrap();
+}
+
+/// Options for these types, and a slot unless its name is empty.
+fn selecting(types: &[&str], slot: &str) -> Options {
+    Options {
+        types: types.iter().map(|kind| (*kind).to_owned()).collect(),
+        slot: slot.parse().ok(),
+        ..options()
+    }
+}
+
+/// Runs a relay until it has no events left.
+async fn drain(database: &str, url: &str, options: Options) -> Result<(), String> {
+    let relay = start(database, url, options);
+    let ended = tokio::time::timeout(TIMEOUT, relay.task).await.unwrap();
+    ended.unwrap().map_err(|error| error.to_string())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relay_with_another_target_takes_no_events() {
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    let (inventory, mut received) = receiver().await;
+    let (payment, mut taken) = receiver().await;
+    let client = connect(&database).await;
+    client.batch_execute(OUTBOX_SQL).await.unwrap();
+    let check_refusals = async || {
+        for options in [options(), selecting(&["Changed"], ""), selecting(&[], "payment")] {
+            let reason = drain(&database, &payment, options).await.unwrap_err();
+            assert!(reason.contains("service consume") && reason.contains("--retarget"), "{reason}");
+        }
+    };
+
+    let first = start(&database, &inventory, Options { until_empty: false, ..options() });
+    insert(&client, "a", "1").await;
+    assert_eq!(next(&mut received).await, pair("a", "1"));
+    check_refusals().await;
+
+    first.stop.send(()).unwrap();
+    first.task.await.unwrap().unwrap();
+    insert(&client, "a", "2").await;
+    check_refusals().await;
+
+    // A standby can have another login, and more hosts.
+    let standby = inventory.replace("://", "://ann:secret@127.0.0.1:1,");
+    drain(&database, &standby, options()).await.unwrap();
+    assert_eq!(next(&mut received).await, pair("a", "2"));
+    assert!(taken.try_recv().is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn relays_with_different_targets_share_no_type_and_no_slot() {
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    let check = async |url: &str, types: &[&str], slot: &str, expect: &str| {
+        let reason = drain(&database, url, selecting(types, slot)).await.err().unwrap_or_default();
+        assert!(reason.contains(expect) && reason.is_empty() == expect.is_empty(), "{types:?}: {reason}");
+    };
+
+    check("http://inventory", &["Placed", "Paid"], "shared", "").await;
+    check("http://mailer", &["Sent", "Paid"], "", "events of type Paid go to http://inventory:80").await;
+    check("http://mailer", &[], "", "go to http://inventory:80").await;
+    check("http://payment", &["Sent"], "shared", "a slot of its own").await;
+    check("http://inventory", &["Placed"], "shared", "a slot of its own").await;
+
+    // The refused relays have claimed nothing.
+    check("http://shipping", &["Sent"], "", "").await;
+    check("http://inventory", &[], "", "events of type Sent go to http://shipping:80").await;
+    connect(&database).await.batch_execute("SELECT pg_drop_replication_slot('shared')").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_move_to_a_new_target_on_purpose() {
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    let config = database.parse().unwrap();
+    let (new, mut received) = receiver().await;
+    let client = connect(&database).await;
+    drain(&database, "http://old", options()).await.unwrap();
+    insert(&client, "a", "1").await;
+
+    // One type moves, and the others stay.
+    retarget(&config, &selecting(&["Changed"], ""), &target(&new)).await.unwrap();
+    drain(&database, "http://old", options()).await.unwrap_err();
+    drain(&database, "http://old", selecting(&["Other"], "")).await.unwrap();
+    drain(&database, &new, selecting(&["Third"], "")).await.unwrap_err();
+    drain(&database, &new, selecting(&["Changed"], "")).await.unwrap();
+    assert_eq!(next(&mut received).await, pair("a", "1"));
+
+    retarget(&config, &options(), &target(&new)).await.unwrap();
+    drain(&database, "http://old", selecting(&["Other"], "")).await.unwrap_err();
+    drain(&database, &new, options()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_does_not_take_over_events_that_have_moved() {
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    let client = connect(&database).await;
+    client.batch_execute(OUTBOX_SQL).await.unwrap();
+
+    // The test has the lock while it changes the target, as `retarget` does.
+    let lock =
+        "SELECT pg_advisory_lock(hashtextextended('quorate service relay', 'outbox'::regclass::oid::bigint))";
+    client.batch_execute(lock).await.unwrap();
+    let standby = start(&database, "http://old", options());
+    while client.execute("UPDATE outbox_targets SET target = 'http://new:80/'", &[]).await.unwrap() == 0 {
+        assert!(!standby.task.is_finished());
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    client.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
+
+    assert!(matches!(standby.task.await.unwrap(), Err(RelayError::RouteConflict(_))));
 }

@@ -1,9 +1,9 @@
 //! Sends events as POST requests, in the format of CloudEvents 1.0 ("binary content mode" of its HTTP binding).
 
 use super::login::Login;
-use super::{Credentials, KIND, escaped};
+use super::{Credentials, KIND, TargetId, escaped};
 use crate::schedule::{Event, Format, Outcome};
-use crate::server_url::user_and_password;
+use crate::server_url::{ServerUrl, user_and_password};
 use http::{HeaderValue, Request, StatusCode, Uri, header};
 use quorate_http::{HttpClient, HttpError, Response, retry_after};
 use quorate_tls::{Connector, TlsOptions};
@@ -28,6 +28,7 @@ const AGGREGATE_ID: &str = "{aggregateid}";
 const EVENT_TYPE: &str = "{type}";
 
 pub(crate) struct HttpTarget {
+    id: TargetId,
     client: HttpClient,
     /// At least one. All of them accept the same requests.
     hosts: Vec<Host>,
@@ -63,6 +64,14 @@ fn url_of(origin: &str, path: &str, event: &Event) -> Result<String, String> {
     Ok(url)
 }
 
+/// The path and the query of a webhook often contain its secret, so the id has only their checksum.
+fn id_of(scheme: &str, hosts: &str, path: &str) -> Result<TargetId, &'static str> {
+    let usual_port = if scheme == "https" { 443 } else { 80 };
+    let addresses = ServerUrl::parse(&format!("{scheme}://{hosts}"), usual_port)?.addresses;
+    let checksum = crc32c::crc32c(path.strip_prefix('/').unwrap_or(path).as_bytes());
+    Ok(TargetId::new(scheme, &addresses, &format!("(path with checksum {checksum:08x})")))
+}
+
 impl HttpTarget {
     pub(super) fn new(url: &str, tls: &TlsOptions, timeout: Duration) -> Result<HttpTarget, &'static str> {
         let (scheme, rest) = url.split_once("://").ok_or("this is not a URL")?;
@@ -84,11 +93,13 @@ impl HttpTarget {
             let login = login.as_ref().map(|(user, password)| Login::new(&origin, user, password));
             Ok(Host { login: login.transpose()?, origin })
         };
+        let id = id_of(scheme, hosts, path)?;
         let hosts = hosts.split(',').map(host).collect::<Result<_, _>>()?;
         if scheme == "https" && Connector::new(tls, &[]).is_err() {
             return Err("the certificates for TLS cannot be read: check --cacert, --cert and --key");
         }
         Ok(HttpTarget {
+            id,
             client: HttpClient::new(tls.clone(), CONNECT_TIMEOUT),
             hosts,
             current: AtomicUsize::new(0),
@@ -96,6 +107,10 @@ impl HttpTarget {
             timeout,
             credentials: None,
         })
+    }
+
+    pub(super) fn id(&self) -> &TargetId {
+        &self.id
     }
 
     pub(super) fn set_credentials(&mut self, credentials: Credentials) {

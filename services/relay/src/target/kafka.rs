@@ -4,7 +4,7 @@
 //! an aggregate are in one partition, in order, until the topic gets more partitions.
 
 use super::http::content;
-use super::named;
+use super::{TargetId, named};
 use crate::kafka::{Brokers, PARTITIONS_EVERY};
 use crate::schedule::{Event, Outcome};
 use quorate_tls::TlsOptions;
@@ -24,6 +24,7 @@ const USUAL_TOPIC: &str = "outbox.event.{aggregatetype}";
 pub(super) const BATCH_MAX: usize = 100;
 
 pub(super) struct KafkaTarget {
+    id: TargetId,
     brokers: Brokers,
     topic: String,
     timeout: Duration,
@@ -59,7 +60,17 @@ impl KafkaTarget {
     pub(super) fn new(url: &str, tls: &TlsOptions, timeout: Duration) -> Result<KafkaTarget, &'static str> {
         let (brokers, topic) = Brokers::new(url, tls)?;
         let topic = if topic.is_empty() { USUAL_TOPIC.to_owned() } else { topic };
-        Ok(KafkaTarget { brokers, topic, timeout, session: Mutex::const_new(None) })
+        Ok(KafkaTarget {
+            id: brokers.id_of(&topic),
+            brokers,
+            topic,
+            timeout,
+            session: Mutex::const_new(None),
+        })
+    }
+
+    pub(super) fn id(&self) -> &TargetId {
+        &self.id
     }
 
     pub(super) async fn publish(&self, batch: &[Arc<Event>]) -> Outcome {

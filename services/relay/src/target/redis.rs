@@ -1,7 +1,7 @@
 //! Appends events to lists or streams of a Redis server. Events that are due at the same time share a round trip, and
 //! those of one aggregate are appended together or not at all.
 
-use super::named;
+use super::{TargetId, named};
 use crate::redis::{RedisServer, is_rejection};
 use crate::schedule::{Event, Outcome};
 use quorate_redis_client::RedisLink;
@@ -25,6 +25,7 @@ type Command = Vec<String>;
 type Request = (Vec<Command>, oneshot::Sender<Outcome>);
 
 pub(super) struct RedisTarget {
+    id: TargetId,
     name: String,
     is_list: bool,
     requests: mpsc::Sender<Request>,
@@ -43,11 +44,18 @@ impl RedisTarget {
         list: Option<&str>,
         tls: &TlsOptions,
     ) -> Result<RedisTarget, &'static str> {
-        let writer = Writer { server: RedisServer::new(url, tls)?, link: None };
+        let server = RedisServer::new(url, tls)?;
+        let name = list.or(stream).unwrap_or(USUAL_STREAM).to_owned();
+        let id = server.id_of(if list.is_some() { "list" } else { "stream" }, &name);
+
+        let writer = Writer { server, link: None };
         let (requests, queue) = mpsc::channel(TOGETHER_MAX);
         tokio::spawn(writer.run(queue));
-        let name = list.or(stream).unwrap_or(USUAL_STREAM).to_owned();
-        Ok(RedisTarget { name, is_list: list.is_some(), requests })
+        Ok(RedisTarget { id, name, is_list: list.is_some(), requests })
+    }
+
+    pub(super) fn id(&self) -> &TargetId {
+        &self.id
     }
 
     pub(super) async fn publish(&self, batch: &[Arc<Event>]) -> Outcome {
