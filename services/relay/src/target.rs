@@ -8,7 +8,7 @@ mod login;
 mod redis;
 
 pub use self::credentials::{Credentials, CredentialsError};
-pub(crate) use self::http::HttpTarget;
+pub(crate) use self::http::{HttpTarget, saga_header};
 pub(crate) use self::id::TargetId;
 
 use self::kafka::KafkaTarget;

@@ -268,3 +268,39 @@ async fn a_stream_that_was_created_again_is_noticed() {
     let error = consumer(&redis, None, &Arc::default()).run(pending()).await.unwrap_err();
     assert!(error.contains("created again"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fields_of_a_saga_arrive_as_headers() {
+    let Some(redis) = Server::start() else { return };
+    let mut connection = redis.connect(Protocol::Resp2);
+    let call = "saga-id order:7 saga-run 1 saga-step reserve saga-operation compensation tenant shop";
+    let event = "id e1 aggregatetype saga aggregateid order:7 type reserve payload {}";
+    send_request(&mut connection, &format!("XADD scores * {event} {call}"));
+    send_request(&mut connection, &format!("XADD scores * {call}"));
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (sender, requests) = std::sync::mpsc::channel();
+    let respond = service_fn(move |request: http::Request<Incoming>| {
+        sender.send(request.headers().clone()).unwrap();
+        async { Ok::<_, Infallible>(Response::new(Full::<Bytes>::default())) }
+    });
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), respond.clone()));
+        }
+    });
+
+    let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
+    let action = Action::post("scores", target).unwrap();
+    consumer_with(&redis, action, None, &Arc::default()).run(pending()).await.unwrap();
+
+    let requests: Vec<_> = requests.try_iter().collect();
+    assert_eq!(requests.len(), 2);
+    for headers in requests {
+        let values = ["saga-id", "saga-run", "saga-step", "saga-operation"].map(|name| &headers[name]);
+        assert_eq!(values, ["order:7", "1", "reserve", "compensation"]);
+        // Only an event has further headers. The body of another entry contains all its fields.
+        assert_eq!(headers.contains_key("ce-tenant"), headers["ce-id"] == "e1");
+    }
+}

@@ -240,6 +240,34 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
+    /// Kafka passes on all headers, in the case that their producer has chosen.
+    #[tokio::test]
+    async fn the_headers_of_a_saga_are_posted_unchanged() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let service = tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let mut request = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(socket.read_u8().await.unwrap());
+            }
+            socket.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+            String::from_utf8(request).unwrap()
+        });
+
+        let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
+        let headers = [("Saga-Id", "order:7"), ("saga-operation", "action"), ("tenant", "a:b")];
+        let headers = headers.map(|(name, value)| (name.to_owned(), value.into())).into();
+        let messages = [Message { headers, ..Message::default() }];
+        let action = Action::post("orders", target).unwrap();
+        action.commands(&messages, &[], Policy::Repeat, &Arc::default()).await.unwrap();
+
+        let request = service.await.unwrap();
+        for header in ["saga-id: order:7", "saga-operation: action", "ce-tenant: a%3Ab"] {
+            assert!(request.lines().any(|line| line == header), "{header}: {request}");
+        }
+    }
+
     #[tokio::test]
     async fn a_rejected_message_holds_back_those_with_the_same_key() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

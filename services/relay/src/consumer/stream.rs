@@ -5,6 +5,7 @@ use super::connection::Connection;
 use super::message::{Gap, Message};
 use super::trimming::{EntryId, Totals};
 use crate::redis::RedisServer;
+use crate::target::saga_header;
 use quorate_resp::Reply;
 use quorate_trace::TRACEPARENT;
 use quorate_types::Bytes;
@@ -20,6 +21,8 @@ const COUNT: char = '#';
 const CHECKSUM: char = '~';
 /// The fields of an entry from `quorate service relay`.
 const EVENT_FIELDS: [&str; 4] = ["id", "aggregatetype", "aggregateid", "type"];
+/// The fields of such an entry that Kafka has as the topic, the key and the value.
+const NOT_HEADERS: [&str; 3] = ["aggregatetype", "aggregateid", "payload"];
 /// How the error begins if a response would be too long.
 const TOO_LONG: &str = "ERR nothing was done";
 
@@ -154,7 +157,11 @@ impl Stream {
             pairs.iter().map(|[name, value]| (text(name), text(value).into())).collect();
         let field = |name: &str| Some(Bytes::from(fields.get(name)?.as_str()?.to_owned()));
         let is_event = EVENT_FIELDS.iter().all(|name| fields.contains_key(*name));
-        let headers: &[&str] = if is_event { &["id", "type", TRACEPARENT] } else { &[TRACEPARENT] };
+        let is_header = |name: &str| match is_event {
+            true => !NOT_HEADERS.contains(&name),
+            false => name == TRACEPARENT || saga_header(name).is_some(),
+        };
+        let headers = fields.keys().filter(|name| is_header(name));
         Message {
             id: format!("{}/{}", self.key, position(id, None)),
             timestamp_ms: i64::try_from(id.0).unwrap_or_default(),
@@ -164,7 +171,7 @@ impl Stream {
                 let kind = String::from_utf8_lossy(&field("aggregatetype").unwrap_or_default()).into_owned();
                 (kind, field("payload").unwrap_or_default())
             }),
-            headers: headers.iter().filter_map(|name| Some(((*name).to_owned(), field(name)?))).collect(),
+            headers: headers.filter_map(|name| Some((name.clone(), field(name)?))).collect(),
             value: Bytes::from(Value::Object(fields).to_string()),
         }
     }

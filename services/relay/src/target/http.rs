@@ -4,7 +4,7 @@ use super::login::Login;
 use super::{Credentials, KIND, TargetId, escaped};
 use crate::schedule::{Event, Format, Outcome};
 use crate::server_url::{ServerUrl, user_and_password};
-use http::{HeaderValue, Request, StatusCode, Uri, header};
+use http::{HeaderName, HeaderValue, Request, StatusCode, Uri, header};
 use quorate_http::{HttpClient, HttpError, Response, retry_after};
 use quorate_tls::{Connector, TlsOptions};
 use quorate_types::Bytes;
@@ -202,7 +202,10 @@ impl HttpTarget {
             request = request.header("traceparent", escaped(trace));
         }
         for (name, value) in &event.headers {
-            request = request.header(header_name(name), escaped(value));
+            request = match saga_header(name) {
+                Some(name) => request.header(name, value),
+                None => request.header(header_name(name), escaped(value)),
+            };
         }
         let Some(payload) = &event.payload else { return request.body(Bytes::new()) };
         let (kind, body) = content(payload, event.format);
@@ -237,6 +240,12 @@ fn outcome(response: &Response) -> Outcome {
         status if status.is_client_error() => Outcome::Rejected { reason },
         _ => Outcome::Unavailable { reason, retry_after },
     }
+}
+
+/// The HTTP header for a field of a saga's call, such as `saga-id`. It keeps its name and its value, so that a service
+/// handles a call from a broker like one that the saga has sent directly.
+pub(crate) fn saga_header(name: &str) -> Option<HeaderName> {
+    HeaderName::try_from(name).ok().filter(|name| name.as_str().starts_with("saga-"))
 }
 
 /// The header for a further column. The names of CloudEvents have lowercase letters and digits only.
