@@ -16,6 +16,7 @@ mod dead;
 mod kafka;
 mod log;
 mod outbox;
+mod parking;
 mod pgoutput;
 mod redis;
 mod relay;

@@ -1,8 +1,10 @@
 //! The outbox table.
 
-use crate::schedule::{Aggregate, Event, Format, Removal};
+use crate::parking::Parking;
+use crate::schedule::{Aggregate, Event, Format, Parked, Removal, Unparked};
 use quorate_postgres::{DatabaseError, Server};
 use quorate_tls::TlsOptions;
+use quorate_types::Time;
 use serde_json::json;
 use std::fmt::Write;
 use std::str::FromStr;
@@ -89,6 +91,10 @@ pub(crate) enum SchemaProblem {
     NoTargets(String),
     #[error("the user may not save the relay's target: run GRANT SELECT, INSERT, DELETE ON {0} TO ...")]
     NoTargetsPrivilege(String),
+    #[error(
+        "the user may not create the temporary table for blocked aggregates: run GRANT TEMPORARY ON DATABASE ... TO ..."
+    )]
+    NoTemporaryPrivilege,
     #[error("there is no replication slot {0}: use --setup to create it")]
     NoSlot(String),
     #[error(
@@ -135,6 +141,7 @@ pub(crate) struct Outbox {
     types: Vec<String>,
     /// Later events are not read.
     last: i64,
+    parking: Parking,
 }
 
 impl Outbox {
@@ -155,6 +162,7 @@ impl Outbox {
             save_dead: String::new(),
             types: types.to_vec(),
             last: i64::MAX,
+            parking: Parking::default(),
         })
     }
 
@@ -251,6 +259,10 @@ impl Outbox {
         }
         if !self.may(&["DELETE"], &name).await? {
             return Ok(Some(SchemaProblem::NoPrivilege(name)));
+        }
+        let may_park = "SELECT has_database_privilege(current_database(), 'TEMPORARY')";
+        if !self.client.query_one(may_park, &[]).await?.try_get::<_, bool>(0)? {
+            return Ok(Some(SchemaProblem::NoTemporaryPrivilege));
         }
 
         if !self.exists(&targets).await? {
@@ -358,7 +370,7 @@ impl Outbox {
     }
 
     /// Deletes published events, and moves dead letters. Then reads up to `limit` committed events, except those of
-    /// `busy` aggregates.
+    /// `busy` and parked aggregates.
     pub(crate) async fn exchange(
         &self,
         removals: Vec<Removal>,
@@ -417,18 +429,54 @@ impl Outbox {
         Ok(())
     }
 
-    async fn read(&self, busy: &str, limit: usize) -> Result<Vec<Event>, DatabaseError> {
+    /// Leaves the events of these aggregates out of all reads, until [`Outbox::unpark`] returns them.
+    pub(crate) async fn park(&self, parked: &[Parked]) -> Result<(), DatabaseError> {
+        if parked.is_empty() {
+            return Ok(());
+        }
+        self.server.in_time(TIMEOUT, self.parking.add(&self.client, parked)).await
+    }
+
+    /// Returns up to `limit` parked aggregates that are due. One whose event was deleted is no longer blocked.
+    pub(crate) async fn unpark(&self, now: Time, limit: usize) -> Result<Unparked, DatabaseError> {
+        let unpark = async {
+            let histories = self.parking.take(&self.client, now, limit).await?;
+            let (left, left_since) = self.parking.clean_up(&self.client).await?;
+
+            let seqs: Vec<i64> = histories.keys().copied().collect();
+            let read = format!("{} WHERE seq = ANY ($1::bigint[])", self.select());
+            let mut events = Vec::new();
+            for row in self.client.query(&read, &[&seqs]).await? {
+                let event = self.event(&row)?;
+                let history = histories[&event.seq];
+                events.push((event, history));
+            }
+            Ok::<_, DatabaseError>(Unparked { events, left, left_since })
+        };
+        self.server.in_time(TIMEOUT, unpark).await
+    }
+
+    /// The beginning of a query whose rows [`Outbox::event`] understands.
+    fn select(&self) -> String {
         let trace = if self.has_trace { "traceparent::text" } else { "NULL::text" };
         let headers: Vec<String> =
             self.headers.iter().map(|name| format!("{}::text", quoted(name))).collect();
         let headers = headers.join(", ");
-        // The keys of a JSON object are sorted, so a row costs little, however many aggregates are busy.
-        let read = format!(
+        format!(
             "SELECT seq, id::text, coalesce(aggregatetype::text, ''), coalesce(aggregateid::text, ''),
                  coalesce(type::text, ''), payload::text, {trace}, ARRAY[{headers}]::text[]
-             FROM {} WHERE NOT (SELECT $1::text::jsonb) ? concat(aggregatetype, '/', aggregateid)
-             AND seq <= $3 AND (cardinality($4::text[]) = 0 OR type::text = ANY ($4)) ORDER BY seq LIMIT $2",
+             FROM {}",
             self.table.name
+        )
+    }
+
+    async fn read(&self, busy: &str, limit: usize) -> Result<Vec<Event>, DatabaseError> {
+        // The keys of a JSON object are sorted, so a row costs little, however many aggregates are busy.
+        let read = format!(
+            "{} WHERE NOT (SELECT $1::text::jsonb) ? concat(aggregatetype, '/', aggregateid) AND {}
+             AND seq <= $3 AND (cardinality($4::text[]) = 0 OR type::text = ANY ($4)) ORDER BY seq LIMIT $2",
+            self.select(),
+            self.parking.condition()
         );
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let rows = self.client.query(&read, &[&busy, &limit, &self.last, &self.types]).await?;

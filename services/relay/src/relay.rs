@@ -3,7 +3,7 @@
 use crate::log::{self, Log, Slot};
 use crate::outbox::{Exchange, Outbox, SchemaProblem, TIMEOUT, Table, busy_keys};
 use crate::routes::{Route, RouteConflict};
-use crate::schedule::{Event, GiveUp, Outcome, Removal, Schedule};
+use crate::schedule::{Event, GiveUp, Outcome, Parked, Removal, Schedule, Unparked};
 use crate::target::Target;
 use quorate_postgres::DatabaseError;
 use quorate_resilience::Backoff;
@@ -284,16 +284,30 @@ struct Backlog {
 }
 
 impl Source {
-    /// Removes published events, and reads others.
+    /// Removes published events, parks blocked aggregates, and reads the events of others.
     async fn exchange(
         &self,
         removals: Vec<Removal>,
+        parked: &[Parked],
         busy: &str,
         limit: usize,
     ) -> Result<Exchange, DatabaseError> {
         match self {
-            Source::Table(outbox) => outbox.exchange(removals, busy, limit).await,
-            Source::Log(log) => log.exchange(removals, limit).await,
+            Source::Table(outbox) => {
+                outbox.park(parked).await?;
+                outbox.exchange(removals, busy, limit).await
+            }
+            Source::Log(log) => {
+                assert!(parked.is_empty(), "events from the log cannot be read again");
+                log.exchange(removals, limit).await
+            }
+        }
+    }
+
+    async fn unpark(&self, now: Time, limit: usize) -> Result<Option<Unparked>, DatabaseError> {
+        match self {
+            Source::Table(outbox) if limit > 0 => outbox.unpark(now, limit).await.map(Some),
+            _ => Ok(None),
         }
     }
 
@@ -334,6 +348,7 @@ enum TaskResult {
     Sent(Vec<Arc<Event>>, Outcome),
     Exchanged {
         exchange: Exchange,
+        unparked: Option<Unparked>,
         /// How many events the read could have returned.
         capacity: usize,
         /// Whether the read left out no aggregate.
@@ -429,13 +444,20 @@ impl Active {
         let removals = std::mem::take(&mut self.removals);
         let limit = (READ_LEN_BYTES / self.payload_len_bytes).max(1);
         let capacity = if self.is_stopping { 0 } else { self.schedule.capacity().min(limit) };
-        let is_whole = self.schedule.busy().next().is_none();
+        let is_whole = self.schedule.is_empty();
         let busy = busy_keys(self.schedule.busy());
+
+        let now = self.now();
+        let parked = self.schedule.take_parked();
+        let unpark_limit = if self.is_stopping { 0 } else { self.schedule.take_unpark_limit(now).min(limit) };
+
         self.tasks.spawn(async move {
             let exchange = async {
-                let exchange = source.exchange(removals, &busy, capacity).await?;
+                let exchange = source.exchange(removals, &parked, &busy, capacity).await?;
+                // After the read, which would otherwise return the same events.
+                let unparked = source.unpark(now, unpark_limit).await?;
                 let backlog = if counts { Some(source.backlog().await?) } else { None };
-                Ok(TaskResult::Exchanged { exchange, capacity, is_whole, backlog })
+                Ok(TaskResult::Exchanged { exchange, unparked, capacity, is_whole, backlog })
             };
             exchange.await.unwrap_or_else(TaskResult::Failed)
         });
@@ -451,6 +473,7 @@ impl Active {
             }
             TaskResult::Exchanged {
                 exchange: Exchange { removed, unsaved, read },
+                unparked,
                 capacity,
                 is_whole,
                 backlog,
@@ -469,9 +492,16 @@ impl Active {
                 let may_have_more = has_freed || (!read.is_empty() && read.len() == capacity);
                 self.next_read = Instant::now() + if may_have_more { Duration::ZERO } else { self.pause };
                 let is_empty = is_whole && read.is_empty();
-                let payloads = read.iter().map(|event| event.payload.as_ref().map_or(0, String::len));
+                let retried = unparked.iter().flat_map(|unparked| &unparked.events).map(|(event, _)| event);
+                let payloads =
+                    read.iter().chain(retried).map(|event| event.payload.as_ref().map_or(0, String::len));
                 self.payload_len_bytes = payloads.max().map_or(self.payload_len_bytes, |len| len.max(1));
+
                 self.schedule.add(now, read);
+                if let Some(unparked) = unparked {
+                    self.schedule.on_unparked(now, unparked);
+                }
+
                 let blocked = self.schedule.blocked() + self.unsaved.len();
                 self.metrics.blocked.store(blocked as u64, Ordering::Relaxed);
                 self.metrics.oldest_s.store(self.schedule.oldest(now).as_secs(), Ordering::Relaxed);

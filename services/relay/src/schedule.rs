@@ -5,6 +5,9 @@
 //! table no longer contains its published events. Until then, no further events of this aggregate are read.
 //! Retries keep their pauses, and leave half of the requests in flight to first attempts.
 //!
+//! If many aggregates are blocked, their lanes would fill the memory. So they are *parked*: the database keeps their
+//! history, and leaves their events out of reads, until their next attempt.
+//!
 //! **Invariant.** An event is sent only after all earlier ones of its aggregate were published, or moved to the dead
 //! letters.
 
@@ -14,8 +17,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many events are held in memory.
+/// No further events are read while this many are in memory.
 const EVENTS_MAX: usize = 2_000;
+/// While this many aggregates wait for a retry, each one that fails is parked.
+const RETRIES_MAX: usize = EVENTS_MAX / 2;
+/// How many parked aggregates are retried in a second while they all fail. More would flood a receiver that is down.
+const UNPARKED_PER_SECOND: usize = 200;
 /// After this many failures in a row, their events are tried again as soon as one event was published.
 const OUTAGE_FAILURES: u32 = 16;
 /// An event whose receiver fails is given up no earlier than this. A short outage may spare other events.
@@ -107,21 +114,48 @@ pub struct Removal {
     pub reason: Option<String>,
 }
 
+/// How an aggregate has fared so far. It decides the next pause, and when to give up.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct History {
+    /// When its oldest event was read.
+    pub since: Time,
+    pub failures: u32,
+    /// When the failures began.
+    pub failing_since: Time,
+    /// How often the receiver got the first event alone, and did not accept it.
+    pub rejections: u32,
+    /// How many events had been published at the last failure.
+    pub published: u64,
+    /// How many events had been published at the first failure.
+    pub published_before_failures: u64,
+}
+
+/// A blocked aggregate that waits for its next attempt in the database, and not in memory.
+#[derive(Clone, Debug)]
+pub struct Parked {
+    pub aggregate: Aggregate,
+    /// The event that has failed.
+    pub seq: i64,
+    pub due: Time,
+    pub history: History,
+}
+
+/// Parked aggregates that return for their next attempt.
+#[derive(Debug)]
+pub struct Unparked {
+    /// The first event of each one.
+    pub events: Vec<(Event, History)>,
+    /// How many aggregates are still parked.
+    pub left: usize,
+    /// When the oldest event of those was read.
+    pub left_since: Option<Time>,
+}
+
 #[derive(Default, Debug)]
 struct Lane {
-    /// When its oldest event was read.
-    since: Time,
     /// The first ones are in flight, or wait for their next attempt.
     events: VecDeque<Arc<Event>>,
-    failures: u32,
-    /// When the failures began.
-    failing_since: Time,
-    /// How often the receiver got the first event alone, and did not accept it.
-    rejections: u32,
-    /// How many events had been published at the last failure.
-    published: u64,
-    /// How many events had been published at the first failure.
-    published_before_failures: u64,
+    history: History,
     /// Published events that the table still contains.
     unremoved: usize,
 }
@@ -134,6 +168,16 @@ pub struct Schedule {
     due: BTreeSet<(Time, Arc<Aggregate>)>,
     /// The lanes whose last request has failed.
     retries: BTreeSet<(Time, Arc<Aggregate>)>,
+    /// [`RETRIES_MAX`], except in tests.
+    retries_max: usize,
+    /// Aggregates that have no lane anymore, and must be parked before the next read.
+    to_park: Vec<Parked>,
+    /// How many aggregates are parked, and when their oldest event was read.
+    parked: usize,
+    parked_since: Option<Time>,
+    /// How many parked aggregates may return now, and when this is refilled.
+    unpark_budget: usize,
+    next_refill: Time,
     /// Without it, events are sent until they are accepted.
     give_up: Option<GiveUp>,
     /// Whether events that were read and not published are read again later.
@@ -160,6 +204,12 @@ impl Schedule {
             lanes: BTreeMap::new(),
             due: BTreeSet::new(),
             retries: BTreeSet::new(),
+            retries_max: RETRIES_MAX,
+            to_park: Vec::new(),
+            parked: 0,
+            parked_since: None,
+            unpark_budget: 0,
+            next_refill: Time::default(),
             give_up,
             is_reread: true,
             concurrency,
@@ -185,30 +235,42 @@ impl Schedule {
         EVENTS_MAX.saturating_sub(self.held)
     }
 
-    /// The aggregates whose events must not be read now.
+    /// The aggregates whose events must not be read now, besides the parked ones.
     pub fn busy(&self) -> impl Iterator<Item = &Aggregate> {
         self.lanes.keys().map(|aggregate| &**aggregate)
+    }
+
+    /// Whether no aggregate is busy or parked.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.lanes.is_empty() && self.without_lane() == 0
+    }
+
+    /// How many blocked aggregates are parked, or about to be.
+    fn without_lane(&self) -> usize {
+        self.parked + self.to_park.len()
     }
 
     /// How many aggregates wait because their first event cannot be published.
     #[must_use]
     pub fn blocked(&self) -> usize {
-        self.lanes.values().filter(|lane| lane.failures > 0).count()
+        self.lanes.values().filter(|lane| lane.history.failures > 0).count() + self.without_lane()
     }
 
     /// How long the oldest unpublished event has waited since it was read.
     #[must_use]
     pub fn oldest(&self, now: Time) -> Duration {
         let waiting = self.lanes.values().filter(|lane| !lane.events.is_empty());
-        waiting.map(|lane| now.since(lane.since)).max().unwrap_or_default()
+        let oldest = waiting.map(|lane| lane.history.since).chain(self.parked_since).min();
+        oldest.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// Adds events in the order in which they were read. None of their aggregates was busy when the read began.
     pub fn add(&mut self, now: Time, events: Vec<Event>) {
         for event in events {
             let aggregate = Arc::new(event.aggregate.clone());
-            let lane =
-                self.lanes.entry(aggregate.clone()).or_insert_with(|| Lane { since: now, ..Lane::default() });
+            let new = || Lane { history: History { since: now, ..History::default() }, ..Lane::default() };
+            let lane = self.lanes.entry(aggregate.clone()).or_insert_with(new);
             assert_eq!(lane.unremoved, 0, "{aggregate:?} was read while it was busy");
             if lane.events.is_empty() {
                 self.due.insert((now, aggregate));
@@ -218,11 +280,50 @@ impl Schedule {
         }
     }
 
+    /// The aggregates that the caller must park before its next read.
+    pub fn take_parked(&mut self) -> Vec<Parked> {
+        let parked = std::mem::take(&mut self.to_park);
+        self.parked += parked.len();
+        self.parked_since = parked.iter().map(|parked| parked.history.since).chain(self.parked_since).min();
+        parked
+    }
+
+    /// How many parked aggregates the caller may return with [`Schedule::on_unparked`], after its next read. They count
+    /// as used even if fewer are due, so that the database is not searched for them with each read.
+    pub fn take_unpark_limit(&mut self, now: Time) -> usize {
+        if self.next_refill <= now {
+            self.next_refill = now + Duration::from_secs(1);
+            self.unpark_budget = self.unpark_budget.max(UNPARKED_PER_SECOND);
+        }
+
+        let room = self.retries_max.saturating_sub(self.retries.len() + self.retrying);
+        let limit = self.unpark_budget.min(room).min(self.parked);
+        self.unpark_budget -= limit;
+        limit
+    }
+
+    /// Adds parked aggregates whose next attempt is due.
+    pub fn on_unparked(&mut self, now: Time, Unparked { events, left, left_since }: Unparked) {
+        self.parked = left;
+        self.parked_since = left_since;
+
+        for (event, history) in events {
+            let aggregate = Arc::new(event.aggregate.clone());
+            let lane = Lane { events: [Arc::new(event)].into(), history, unremoved: 0 };
+            assert!(
+                self.lanes.insert(aggregate.clone(), lane).is_none(),
+                "{aggregate:?} was read while parked"
+            );
+            self.retries.insert((now, aggregate));
+            self.held += 1;
+        }
+    }
+
     /// The next events to send, all of one aggregate. Empty if none is due.
     pub fn next_batch(&mut self, now: Time) -> Vec<Arc<Event>> {
         let Some(next) = self.next_lane().filter(|(due, _)| *due <= now).cloned() else { return Vec::new() };
         let lane = self.lanes.get(&next.1).expect("what is due has a lane");
-        let is_retry = lane.failures > 0;
+        let is_retry = lane.history.failures > 0;
         let queue = if is_retry { &mut self.retries } else { &mut self.due };
         assert!(queue.remove(&next), "the failures of a lane decide its queue");
         self.sending += 1;
@@ -260,24 +361,26 @@ impl Schedule {
         let pause = (failure.is_some() && !is_dead).then(|| requested_pause.unwrap_or_default());
         let reason = failure.filter(|_| is_dead);
         let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
-        self.retrying -= usize::from(lane.failures > 0);
+        let was_retry = lane.history.failures > 0;
+        self.retrying -= usize::from(was_retry);
         if let Some(pause) = pause {
-            lane.failures = lane.failures.saturating_add(1);
-            let pause = BACKOFF.pause(lane.failures, &mut self.rng).max(pause);
-            self.retries.insert((now + pause, aggregate));
+            lane.history.failures = lane.history.failures.saturating_add(1);
+            let pause = BACKOFF.pause(lane.history.failures, &mut self.rng).max(pause);
             self.failures = self.failures.saturating_add(1);
-            if self.is_reread {
-                // Leave the memory to other aggregates.
-                self.held -= lane.events.len() - 1;
-                lane.events.truncate(1);
-            }
+            self.retry_at(now + pause, aggregate);
             return Vec::new();
         }
+
+        if was_retry {
+            // The pace doubles with each round of successful retries, so a backlog is gone soon after a repair.
+            self.unpark_budget = (self.unpark_budget + 2).min(RETRIES_MAX);
+        }
+
         lane.events.drain(..batch.len());
         self.held -= batch.len();
         lane.unremoved += batch.len();
-        lane.failures = 0;
-        lane.rejections = 0;
+        lane.history.failures = 0;
+        lane.history.rejections = 0;
         self.published += u64::from(reason.is_none());
         if !lane.events.is_empty() {
             self.due.insert((now, aggregate));
@@ -286,6 +389,27 @@ impl Schedule {
             self.retry_after_outage(now);
         }
         batch.iter().map(|event| Removal { event: event.clone(), reason: reason.clone() }).collect()
+    }
+
+    /// Schedules the next attempt of a lane that has failed, and leaves as much memory as possible to other aggregates.
+    fn retry_at(&mut self, due: Time, aggregate: Arc<Aggregate>) {
+        // The parked ones count, too. So all take turns, and none of them keeps its place in memory forever.
+        let is_crowded = self.retries.len() + self.without_lane() >= self.retries_max;
+        let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
+        if self.is_reread {
+            self.held -= lane.events.len() - 1;
+            lane.events.truncate(1);
+        }
+
+        // A lane with published events stays until they are removed. It is parked after its next failure.
+        if self.is_reread && is_crowded && lane.unremoved == 0 {
+            let (seq, history) = (lane.events[0].seq, lane.history);
+            self.lanes.remove(&aggregate);
+            self.held -= 1;
+            self.to_park.push(Parked { aggregate: Arc::unwrap_or_clone(aggregate), seq, due, history });
+        } else {
+            self.retries.insert((due, aggregate));
+        }
     }
 
     /// Counts a failed attempt, and decides whether it was the last one.
@@ -300,21 +424,21 @@ impl Schedule {
         let published = self.published;
         let blocked = self.blocked();
         let lane = self.lanes.get_mut(aggregate).expect("events on their way have a lane");
-        if lane.failures == 0 {
-            lane.failing_since = now;
-            lane.published = published;
-            lane.published_before_failures = published;
+        if lane.history.failures == 0 {
+            lane.history.failing_since = now;
+            lane.history.published = published;
+            lane.history.published_before_failures = published;
         }
         // Since the last failure.
-        let has_taken_others = std::mem::replace(&mut lane.published, published) < published;
+        let has_taken_others = std::mem::replace(&mut lane.history.published, published) < published;
         let is_for_all = !has_taken_others && blocked > 1;
         // It is unknown which event of a batch is the bad one.
         if !is_alone {
             return false;
         }
-        lane.rejections += u32::from(has_arrived && (is_rejected || !is_for_all));
-        let rejections = lane.rejections;
-        let failing_for = now.since(lane.failing_since);
+        lane.history.rejections += u32::from(has_arrived && (is_rejected || !is_for_all));
+        let rejections = lane.history.rejections;
+        let failing_for = now.since(lane.history.failing_since);
         match self.give_up {
             None => false,
             Some(GiveUp::Time(limit)) => failing_for >= limit,
@@ -328,7 +452,8 @@ impl Schedule {
     fn retry_after_outage(&mut self, now: Time) {
         let retries = std::mem::take(&mut self.retries);
         for (due, aggregate) in retries {
-            let is_from_outage = self.lanes[&aggregate].published_before_failures + 1 == self.published;
+            let is_from_outage =
+                self.lanes[&aggregate].history.published_before_failures + 1 == self.published;
             self.retries.insert((if is_from_outage { now } else { due }, aggregate));
         }
     }

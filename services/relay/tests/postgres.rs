@@ -15,7 +15,7 @@ use quorate_tls::TlsOptions;
 use quorate_types::Bytes;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -29,6 +29,11 @@ type Received = mpsc::UnboundedReceiver<(String, String)>;
 
 /// Rejects payloads that contain `bad`.
 async fn receiver() -> (String, Received) {
+    repairable_receiver(Arc::new(AtomicBool::new(true))).await
+}
+
+/// Rejects them only while `is_strict` is set.
+async fn repairable_receiver(is_strict: Arc<AtomicBool>) -> (String, Received) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/events/{{aggregatetype}}", listener.local_addr().unwrap());
     let (sender, received) = mpsc::unbounded_channel();
@@ -36,8 +41,10 @@ async fn receiver() -> (String, Received) {
         loop {
             let (socket, _) = listener.accept().await.unwrap();
             let sender = sender.clone();
+            let is_strict = is_strict.clone();
             tokio::spawn(async move {
-                let response = service_fn(|request| respond(&sender, request));
+                let response =
+                    service_fn(|request| respond(&sender, is_strict.load(Ordering::Relaxed), request));
                 http1::Builder::new().serve_connection(TokioIo::new(socket), response).await
             });
         }
@@ -47,13 +54,14 @@ async fn receiver() -> (String, Received) {
 
 async fn respond(
     sender: &mpsc::UnboundedSender<(String, String)>,
+    is_strict: bool,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     assert_eq!(request.uri().path(), "/events/order");
     let subject = request.headers()["ce-subject"].to_str().unwrap().to_owned();
     assert!(subject != "a" || request.headers().get("ce-tenant").is_none_or(|tenant| tenant == "7"));
     let body = String::from_utf8(request.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap();
-    let is_bad = body.contains("bad");
+    let is_bad = is_strict && body.contains("bad");
     let _ = sender.send((subject, body));
     let mut response = Response::new(Full::default());
     *response.status_mut() = if is_bad { StatusCode::UNPROCESSABLE_ENTITY } else { StatusCode::NO_CONTENT };
@@ -448,4 +456,44 @@ async fn a_standby_does_not_take_over_events_that_have_moved() {
     client.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
 
     assert!(matches!(standby.task.await.unwrap(), Err(RelayError::RouteConflict(_))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_flow_beside_more_blocked_aggregates_than_fit_into_memory() {
+    const BLOCKED: u64 = 2_100;
+    let Some(database) = quorate_processes::postgres_database() else { return };
+    let is_strict = Arc::new(AtomicBool::new(true));
+    let (url, mut received) = repairable_receiver(is_strict.clone()).await;
+    let client = connect(&database).await;
+    let blocked = format!(
+        "{OUTBOX_SQL}; INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+         SELECT 'order', number, 'Changed', '\"bad\"' FROM generate_series(1, {BLOCKED}) AS number"
+    );
+    client.batch_execute(&blocked).await.unwrap();
+    let last = BLOCKED.to_string();
+    insert(&client, &last, r#""later""#).await;
+    insert(&client, "good", "1").await;
+
+    // The good event arrives, and the last aggregate is tried again. Its later event waits.
+    let relay = start(&database, &url, options());
+    let flow = async {
+        let mut missing = vec![pair("good", "1"), pair(&last, r#""bad""#), pair(&last, r#""bad""#)];
+        while !missing.is_empty() {
+            let event = next(&mut received).await;
+            assert_ne!(event.1, r#""later""#);
+            if let Some(at) = missing.iter().position(|expected| *expected == event) {
+                missing.remove(at);
+            }
+        }
+    };
+    tokio::time::timeout(4 * TIMEOUT, flow).await.expect("the blocked aggregates hold up the others");
+
+    // After the repair, the relay ends only when it has published everything.
+    is_strict.store(false, Ordering::Relaxed);
+    tokio::time::timeout(4 * TIMEOUT, relay.task).await.unwrap().unwrap().unwrap();
+    assert_eq!(relay.metrics.published.load(Ordering::Relaxed), BLOCKED + 2);
+    assert_eq!(relay.metrics.database_errors.load(Ordering::Relaxed), 0);
+    let rest = std::iter::from_fn(|| received.try_recv().ok());
+    let rest: Vec<_> = rest.filter(|(id, _)| *id == last).collect();
+    assert!(rest.ends_with(&[pair(&last, r#""bad""#), pair(&last, r#""later""#)]), "{rest:?}");
 }

@@ -1,6 +1,9 @@
 //! A database with slow transactions, a receiver that loses responses, and relays that crash.
 
-use super::{Aggregate, Event, Format, GiveUp, Outcome, Removal, Schedule};
+use super::{
+    Aggregate, EVENTS_MAX, Event, Format, GiveUp, Outcome, Parked, RETRIES_MAX, Removal, Schedule,
+    UNPARKED_PER_SECOND, Unparked,
+};
 use quorate_testkit::seeds;
 use quorate_types::{Rng, Time};
 use std::collections::BTreeMap;
@@ -33,7 +36,23 @@ struct World {
     /// Requests in flight; those of a relay that has crashed have no schedule anymore.
     sent: Vec<(Vec<Arc<Event>>, bool)>,
     removals: Vec<Removal>,
+    parked: Vec<Parked>,
     received: [Vec<i64>; AGGREGATES],
+}
+
+/// Half of these schedules park an aggregate as soon as two are blocked.
+fn random_schedule(seed: u64) -> Schedule {
+    let retries_max = if seed.is_multiple_of(2) { 1 } else { RETRIES_MAX };
+    Schedule { retries_max, ..Schedule::new(2, 1 + seed as usize % 3, None, seed) }
+}
+
+/// Returns the parked aggregates that are due to the schedule, as the database does.
+fn unpark(schedule: &mut Schedule, parked: &mut Vec<Parked>, table: &BTreeMap<i64, Event>, now: Time) {
+    let limit = schedule.take_unpark_limit(now);
+    let due = parked.extract_if(.., |parked| parked.due <= now).take(limit);
+    let events = due.map(|parked| (table[&parked.seq].clone(), parked.history)).collect();
+    let left_since = parked.iter().map(|parked| parked.history.since).min();
+    schedule.on_unparked(now, Unparked { events, left: parked.len(), left_since });
 }
 
 impl World {
@@ -47,9 +66,10 @@ impl World {
             open: Default::default(),
             versions: [0; AGGREGATES],
             last_read: 0,
-            schedule: Schedule::new(2, 1 + seed as usize % 3, None, seed),
+            schedule: random_schedule(seed),
             sent: Vec::new(),
             removals: Vec::new(),
+            parked: Vec::new(),
             received: Default::default(),
         }
     }
@@ -83,7 +103,9 @@ impl World {
     fn exchange(&mut self) {
         let removals = std::mem::take(&mut self.removals);
         removals.iter().for_each(|removal| drop(self.table.remove(&removal.event.seq)));
-        let busy: Vec<_> = self.schedule.busy().cloned().collect();
+        self.parked.extend(self.schedule.take_parked());
+        let parked = self.parked.iter().map(|parked| &parked.aggregate);
+        let busy: Vec<_> = self.schedule.busy().chain(parked).cloned().collect();
         let limit = self.pick(5);
         let is_read = |event: &&Event| match self.reader {
             Reader::Visible => !busy.contains(&event.aggregate),
@@ -93,6 +115,7 @@ impl World {
         self.last_read = read.last().map_or(self.last_read, |event| event.seq);
         self.schedule.on_removed(&removals);
         self.schedule.add(self.now, read);
+        unpark(&mut self.schedule, &mut self.parked, &self.table, self.now);
     }
 
     /// A request arrives at the receiver, and its response may be lost.
@@ -116,7 +139,8 @@ impl World {
 
     fn crash(&mut self) {
         let seed = self.rng.next_u64();
-        self.schedule = Schedule::new(2, 1 + seed as usize % 3, None, seed);
+        self.schedule = random_schedule(seed);
+        self.parked.clear();
         self.removals.clear();
         self.sent.iter_mut().for_each(|(_, is_current)| *is_current = false);
     }
@@ -337,4 +361,40 @@ fn bad_events_keep_their_pauses_and_do_not_delay_good_ones() {
         // Nine attempts until the pauses are longest, and then one in 15 to 30 s.
         assert!(bad_requests <= 300 * 30, "{bad_ms}: {bad_requests}");
     }
+}
+
+#[test]
+fn blocked_aggregates_need_bounded_memory_and_are_retried_at_a_bounded_rate() {
+    const BLOCKED: usize = 2 * EVENTS_MAX;
+    let table: BTreeMap<_, _> = (0..BLOCKED as i64).map(|seq| (seq, event(seq, &seq.to_string()))).collect();
+    let mut schedule = Schedule::new(16, 1, None, 1);
+    let mut parked = Vec::new();
+    let mut unread = table.values().cloned();
+
+    // Reads and sends once. Returns the number of requests.
+    let mut round = |schedule: &mut Schedule, now_ms: u64, outcome: &Outcome| {
+        let now = Time::from_millis(now_ms);
+        parked.extend(schedule.take_parked());
+        schedule.add(now, unread.by_ref().take(schedule.capacity()).collect());
+        unpark(schedule, &mut parked, &table, now);
+        assert!(schedule.held <= EVENTS_MAX + RETRIES_MAX && schedule.lanes.len() <= schedule.held);
+
+        let mut requests = 0;
+        while let batch @ [_, ..] = &schedule.next_batch(now)[..] {
+            let removals = schedule.on_outcome(now, batch, outcome.clone());
+            schedule.on_removed(&removals);
+            requests += 1;
+        }
+        requests
+    };
+
+    let down = Outcome::Unreached { reason: String::new() };
+    let requests: Vec<usize> = (0..12).map(|half| round(&mut schedule, half * 500, &down)).collect();
+    assert_eq!((schedule.blocked(), schedule.capacity()), (BLOCKED, EVENTS_MAX));
+    assert_eq!(requests[10] + requests[11], UNPARKED_PER_SECOND);
+    assert_eq!(schedule.oldest(Time::from_millis(6_000)), Duration::from_secs(6));
+
+    // After the repair, the rest does not wait for the next second.
+    let published: usize = (0..10).map(|_| round(&mut schedule, 60_000, &Outcome::Published)).sum();
+    assert_eq!((published, schedule.is_empty()), (BLOCKED, true));
 }
