@@ -99,7 +99,8 @@ pub(super) struct Args {
     /// Where to send events: an http://, https://, redis://, rediss://, kafka:// or kafkas:// URL
     ///
     /// It can name several hosts, with commas between them. An HTTP URL can contain {aggregatetype}, {aggregateid} and
-    /// {type}.
+    /// {type}. With ?max-len=NUMBER at the end of a Redis URL, a stream of this length loses the entries that all its
+    /// readers have finished, and events wait while it is still full.
     #[arg(long, value_name = "ADDRESS", env = "QUORATE_RELAY_TO", hide_env_values = true)]
     #[arg(required_unless_present_any = ["print_sql", "list_dead", "resend_dead"])]
     to: Option<String>,

@@ -7,6 +7,7 @@
 //! **Invariant.** A message changes Redis data once, and after the earlier ones of its partition.
 
 mod action;
+mod bookmark;
 mod connection;
 mod kafka;
 mod message;
@@ -18,6 +19,8 @@ mod trimming;
 
 pub use self::action::{Action, ActionError};
 pub use self::source::Source;
+pub(crate) use self::stream::{entry_id, text};
+pub(crate) use self::trimming::EntryId;
 
 use self::action::{Command, has_type};
 use self::connection::Connection;
@@ -153,6 +156,7 @@ impl Consumer {
         metrics: Arc<ConsumerMetrics>,
     ) -> Result<Consumer, TargetError> {
         let data = RedisServer::new(to, tls).map_err(TargetError)?;
+        let source = source.read_by(&format!("consumer:{}", options.name));
         let worker = Worker { action: Arc::new(action), data, options: Arc::new(options), metrics };
         Ok(Consumer { source, worker })
     }

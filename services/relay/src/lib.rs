@@ -11,6 +11,7 @@
 
 #![forbid(unsafe_code)]
 
+mod cap;
 mod consumer;
 mod dead;
 mod kafka;

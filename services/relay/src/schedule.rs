@@ -69,7 +69,7 @@ pub enum Format {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Published,
-    /// There was no connection or no login, so the event is not to blame.
+    /// There was no connection, no login or no room in the stream, so the event is not to blame.
     Unreached {
         reason: String,
     },

@@ -7,7 +7,9 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_redis_oracle::{Connection, Server};
-use quorate_relay::{Action, Consumer, ConsumerMetrics, ConsumerOptions, Source, Target};
+use quorate_relay::{
+    Action, Aggregate, Consumer, ConsumerMetrics, ConsumerOptions, Event, Format, Outcome, Source, Target,
+};
 use quorate_resp::{Protocol, Reply};
 use quorate_tls::TlsOptions;
 use quorate_types::Bytes;
@@ -303,4 +305,98 @@ async fn the_fields_of_a_saga_arrive_as_headers() {
         // Only an event has further headers. The body of another entry contains all its fields.
         assert_eq!(headers.contains_key("ce-tenant"), headers["ce-id"] == "e1");
     }
+}
+
+/// A writer whose stream takes three entries.
+fn capped(redis: &Server) -> Target {
+    let url = format!("redis://{}?max-len=3", redis.address());
+    Target::new(&url, Some("scores"), None, &TlsOptions::default(), Duration::from_secs(30))
+        .expect("a valid URL")
+}
+
+/// Publishes events until the stream is full. Returns their number, and the reason for the refusal.
+async fn fill(target: &Target) -> (usize, String) {
+    let batch = [Arc::new(Event {
+        seq: 0,
+        id: "e1".to_owned(),
+        aggregate: Aggregate { kind: "order".to_owned(), id: "7".to_owned() },
+        kind: "Placed".to_owned(),
+        payload: None,
+        format: Format::Json,
+        traceparent: None,
+        headers: Vec::new(),
+    })];
+    for count in 0..10 {
+        match target.publish(&batch).await {
+            Outcome::Published => {}
+            Outcome::Unreached { reason } => return (count, reason),
+            other => panic!("{other:?}"),
+        }
+    }
+    panic!("the stream has no cap");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_capped_stream_waits_for_its_slowest_reader() {
+    let Some(redis) = Server::start() else { return };
+    let target = capped(&redis);
+    let check = async |expect: usize, advice: &str| {
+        let (count, reason) = fill(&target).await;
+        assert!(count == expect && reason.contains(advice), "{count}: {reason}");
+    };
+    let metrics = Arc::new(ConsumerMetrics::default());
+    let consume = async |name: &str| {
+        let action = Action::command(&["INCR", name].map(str::to_owned)).unwrap();
+        let options = ConsumerOptions { name: name.to_owned(), ..options() };
+        consumer_of(&redis, action, options, &metrics).run(pending()).await.unwrap();
+    };
+
+    check(3, "no consumer group").await;
+    consume("fast").await;
+    consume("slow").await;
+    check(3, "is behind").await;
+    consume("fast").await;
+    check(0, "XGROUP DESTROY scores quorate:consumer:slow").await;
+    consume("slow").await;
+
+    // Sagas read their replies like this. Entries are finished when the reader continues after them.
+    let url = format!("redis://{}?max-len=3", redis.address());
+    let source = Source::new(&url, Some("scores"), &TlsOptions::default()).unwrap();
+    let mut partition = source.partitions(0).await.unwrap().remove(0);
+    let start = partition.start(false).await.unwrap();
+    let messages = partition.read(&start).await.unwrap();
+    check(0, "quorate:reader").await;
+    partition.read(&messages[2].position).await.unwrap();
+    check(3, "is behind").await;
+
+    consume("slow").await;
+    assert_eq!([&metrics.applied, &metrics.lost].map(|counter| counter.load(Ordering::Relaxed)), [6 + 9, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_capped_stream_keeps_unacknowledged_entries() {
+    let Some(redis) = Server::start() else { return };
+    let mut connection = redis.connect(Protocol::Resp2);
+    for id in 1..=3 {
+        send_request(&mut connection, &format!("XADD scores {id}-0 score 1"));
+    }
+    send_request(&mut connection, "XGROUP CREATE scores mailers 0");
+    send_request(&mut connection, "XREADGROUP GROUP mailers ann STREAMS scores >");
+
+    let target = capped(&redis);
+    assert_eq!(fill(&target).await.0, 0);
+    send_request(&mut connection, "XACK scores mailers 1-0 3-0");
+    assert_eq!(fill(&target).await.0, 1);
+    send_request(&mut connection, "XACK scores mailers 2-0");
+    assert_eq!(fill(&target).await.0, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_that_may_not_write_its_bookmark_still_works() {
+    let Some(redis) = Server::start() else { return };
+    let mut connection = redis.connect(Protocol::Resp2);
+    send_request(&mut connection, "XADD scores * player ann score 1");
+    send_request(&mut connection, "ACL SETUSER default -xgroup");
+    consumer(&redis, None, &Arc::default()).run(pending()).await.unwrap();
+    assert_eq!(send_request(&mut connection, "ZSCORE board ann"), Reply::text("1"));
 }

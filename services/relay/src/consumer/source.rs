@@ -4,13 +4,19 @@ use super::Failure;
 use super::kafka::{KafkaPartition, Topic};
 use super::message::{Gap, Message};
 use super::stream::Stream;
+use crate::cap::split_cap;
 use crate::redis::RedisServer;
 use crate::target::TargetError;
+use quorate_resp::SERVICE_KEY_PREFIX;
 use quorate_tls::TlsOptions;
 use quorate_types::BoxFuture;
 
 /// A topic of Kafka, or a stream of a Redis server.
-pub struct Source(Kind);
+pub struct Source {
+    kind: Kind,
+    /// The name under which the writers of a stream see how far it was read.
+    reader: String,
+}
 
 enum Kind {
     Kafka(Topic),
@@ -28,18 +34,25 @@ impl Source {
             ("kafka" | "kafkas", Some(_)) => Err("only a Redis server has streams"),
             ("kafka" | "kafkas", None) => Topic::new(url, tls).map(Kind::Kafka),
             ("redis" | "rediss", Some(key)) => {
-                RedisServer::new(url, tls).map(|server| Kind::Stream(server, key.to_owned()))
+                // Only writers enforce a cap, but a saga can use one URL for its calls and their replies.
+                let server = split_cap(url).and_then(|(url, _)| RedisServer::new(url, tls));
+                server.map(|server| Kind::Stream(server, key.to_owned()))
             }
             ("redis" | "rediss", None) => Err("use --stream for the key of the stream"),
             _ => Err("the URL must begin with kafka://, kafkas://, redis:// or rediss://"),
         };
-        Ok(Source(kind.map_err(TargetError)?))
+        Ok(Source { kind: kind.map_err(TargetError)?, reader: "reader".to_owned() })
+    }
+
+    /// Names the reader. Those with different positions in one stream need different names.
+    pub(super) fn read_by(self, reader: &str) -> Source {
+        Source { reader: reader.to_owned(), ..self }
     }
 
     /// The name of the topic or stream.
     #[must_use]
     pub fn name(&self) -> &str {
-        match &self.0 {
+        match &self.kind {
             Kind::Kafka(topic) => topic.name(),
             Kind::Stream(_, key) => key,
         }
@@ -48,12 +61,13 @@ impl Source {
     /// All partitions from this number on. There can be more of them later.
     pub fn partitions(&self, from: usize) -> BoxFuture<'_, Result<Vec<Partition>, Failure>> {
         Box::pin(async move {
-            match &self.0 {
+            match &self.kind {
                 Kind::Kafka(topic) => {
                     Ok(topic.partitions(from).await?.into_iter().map(Partition::Kafka).collect())
                 }
                 Kind::Stream(server, key) if from == 0 => {
-                    Ok(vec![Partition::Stream(Stream::new(server.clone(), key.clone()))])
+                    let group = format!("{SERVICE_KEY_PREFIX}{}", self.reader);
+                    Ok(vec![Partition::Stream(Stream::new(server.clone(), key.clone(), group))])
                 }
                 Kind::Stream(..) => Ok(Vec::new()),
             }
@@ -102,6 +116,8 @@ impl Partition {
     }
 
     /// The next messages. Waits for a moment if there are none.
+    ///
+    /// `from` must be saved already, because a writer may now delete the entries of a stream up to there.
     pub fn read<'a>(&'a mut self, from: &'a str) -> BoxFuture<'a, Result<Vec<Message>, Failure>> {
         Box::pin(async move {
             match self {

@@ -1,6 +1,7 @@
 //! Reads the entries of a stream on a Redis server.
 
 use super::Failure;
+use super::bookmark::Bookmark;
 use super::connection::Connection;
 use super::message::{Gap, Message};
 use super::trimming::{EntryId, Totals};
@@ -29,6 +30,7 @@ const TOO_LONG: &str = "ERR nothing was done";
 pub struct Stream {
     connection: Connection,
     key: String,
+    bookmark: Bookmark,
     /// Less than [`READ_MAX`] if the entries are long.
     read_max: usize,
     gap: Option<Gap>,
@@ -36,8 +38,17 @@ pub struct Stream {
 }
 
 impl Stream {
-    pub(super) fn new(server: RedisServer, key: String) -> Stream {
-        Stream { connection: Connection::new(server), key, read_max: READ_MAX, gap: None, unread: 0 }
+    /// `group` is the name of the reader's bookmark.
+    pub(super) fn new(server: RedisServer, key: String, group: String) -> Stream {
+        let bookmark = Bookmark::new(group);
+        Stream {
+            connection: Connection::new(server),
+            key,
+            bookmark,
+            read_max: READ_MAX,
+            gap: None,
+            unread: 0,
+        }
     }
 
     pub fn key(&self) -> &str {
@@ -80,6 +91,12 @@ impl Stream {
             self.compare(from_text, last_checksum).await?;
         }
         let totals = self.totals().await?;
+
+        // Only a stream that exists can have a group.
+        if !entries.is_empty() || totals.last != EntryId::default() {
+            self.bookmark.set(&mut self.connection, &self.key, from_text, entries.is_empty()).await?;
+        }
+
         let ids: Vec<EntryId> = entries.iter().map(|(id, _)| *id).collect();
         // The new count is less than the saved one if the stream was created again.
         let passed = totals.passed(from, &ids).or(saved);
@@ -190,12 +207,12 @@ fn checksum(fields: &[Reply]) -> String {
     format!("{:08x}", texts.fold(0, crc32c::crc32c_append))
 }
 
-fn entry_id(text: &str) -> Option<EntryId> {
+pub(crate) fn entry_id(text: &str) -> Option<EntryId> {
     let (ms, sequence) = text.split_once('-')?;
     Some((ms.parse().ok()?, sequence.parse().ok()?))
 }
 
-fn text(reply: &Reply) -> String {
+pub(crate) fn text(reply: &Reply) -> String {
     match reply {
         Reply::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
         _ => String::new(),

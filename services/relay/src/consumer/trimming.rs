@@ -4,7 +4,7 @@
 //! ever added. A position contains how many of them are behind the consumer.
 
 /// Milliseconds, and a sequence number.
-pub(super) type EntryId = (u64, u64);
+pub(crate) type EntryId = (u64, u64);
 
 /// What `XINFO STREAM` says.
 #[derive(Clone, Copy, Default, Debug)]

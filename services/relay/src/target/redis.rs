@@ -2,6 +2,7 @@
 //! those of one aggregate are appended together or not at all.
 
 use super::{TargetId, named};
+use crate::cap::{Room, split_cap};
 use crate::redis::{RedisServer, is_rejection};
 use crate::schedule::{Event, Outcome};
 use quorate_redis_client::RedisLink;
@@ -9,6 +10,7 @@ use quorate_resp::Reply;
 use quorate_tls::TlsOptions;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
@@ -21,8 +23,16 @@ const TOGETHER_MAX: usize = 512;
 pub(super) const BATCH_MAX: usize = 100;
 
 type Command = Vec<String>;
-/// The commands for a batch, and the channel for its outcome. The last reply decides.
-type Request = (Vec<Command>, oneshot::Sender<Outcome>);
+
+/// A batch for the connection's task.
+struct Request {
+    /// The stream or list, and how many events it gets.
+    key: String,
+    events: u64,
+    /// The last reply decides the outcome.
+    commands: Vec<Command>,
+    sender: oneshot::Sender<Outcome>,
+}
 
 pub(super) struct RedisTarget {
     id: TargetId,
@@ -35,6 +45,8 @@ pub(super) struct RedisTarget {
 struct Writer {
     server: RedisServer,
     link: Option<RedisLink>,
+    /// The cap of each stream.
+    max_len: Option<u64>,
 }
 
 impl RedisTarget {
@@ -44,11 +56,16 @@ impl RedisTarget {
         list: Option<&str>,
         tls: &TlsOptions,
     ) -> Result<RedisTarget, &'static str> {
+        let (url, max_len) = split_cap(url)?;
+        if max_len.is_some() && list.is_some() {
+            return Err("only a stream can have max-len: remove it, or use --stream");
+        }
+
         let server = RedisServer::new(url, tls)?;
         let name = list.or(stream).unwrap_or(USUAL_STREAM).to_owned();
         let id = server.id_of(if list.is_some() { "list" } else { "stream" }, &name);
 
-        let writer = Writer { server, link: None };
+        let writer = Writer { server, link: None, max_len };
         let (requests, queue) = mpsc::channel(TOGETHER_MAX);
         tokio::spawn(writer.run(queue));
         Ok(RedisTarget { id, name, is_list: list.is_some(), requests })
@@ -63,7 +80,10 @@ impl RedisTarget {
         let name = named(&self.name, &batch[0].aggregate);
         let commands: Vec<Command> = if self.is_list {
             vec![
-                ["RPUSH".to_owned(), name].into_iter().chain(batch.iter().map(|event| item(event))).collect(),
+                ["RPUSH".to_owned(), name.clone()]
+                    .into_iter()
+                    .chain(batch.iter().map(|event| item(event)))
+                    .collect(),
             ]
         } else {
             let add = batch.iter().map(|event| add(&name, event));
@@ -74,7 +94,8 @@ impl RedisTarget {
         };
         let stopped =
             || Outcome::Unavailable { reason: "the relay is stopping".to_owned(), retry_after: None };
-        if self.requests.send((commands, sender)).await.is_err() {
+        let request = Request { key: name, events: batch.len() as u64, commands, sender };
+        if self.requests.send(request).await.is_err() {
             return stopped();
         }
         outcome.await.unwrap_or_else(|_| stopped())
@@ -129,11 +150,11 @@ impl Writer {
     async fn run(mut self, mut queue: mpsc::Receiver<Request>) {
         let mut requests = Vec::new();
         while queue.recv_many(&mut requests, TOGETHER_MAX).await > 0 {
-            let replies = self.exchange(&requests).await;
+            let replies = self.exchange(&mut requests).await;
             // After an error, the connection may still carry old replies.
             self.link = self.link.take().filter(|_| replies.is_ok());
             let mut replies = replies.map(Vec::into_iter);
-            for (commands, sender) in requests.drain(..) {
+            for Request { commands, sender, .. } in requests.drain(..) {
                 let outcome = match &mut replies {
                     Ok(replies) => outcome(replies.by_ref().take(commands.len()).last()),
                     Err(error) => Outcome::Unreached { reason: error.to_string() },
@@ -143,16 +164,48 @@ impl Writer {
         }
     }
 
-    async fn exchange(&mut self, requests: &[Request]) -> io::Result<Vec<Reply>> {
+    /// Returns the replies for the requests that remain in the list.
+    async fn exchange(&mut self, requests: &mut Vec<Request>) -> io::Result<Vec<Reply>> {
         let link = match &mut self.link {
             Some(link) => link,
             link => link.insert(self.server.connect().await?),
         };
-        for command in requests.iter().flat_map(|(commands, _)| commands) {
+
+        if let Some(max_len) = self.max_len {
+            refuse_excess(link, max_len, requests).await?;
+        }
+        if requests.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        for command in requests.iter().flat_map(|request| &request.commands) {
             link.put(&command.iter().map(String::as_bytes).collect::<Vec<_>>());
         }
         link.exchange().await
     }
+}
+
+/// Answers and removes the requests whose streams are full.
+async fn refuse_excess(link: &mut RedisLink, max_len: u64, requests: &mut Vec<Request>) -> io::Result<()> {
+    let mut wanted = BTreeMap::<String, u64>::new();
+    for request in requests.iter() {
+        *wanted.entry(request.key.clone()).or_default() += request.events;
+    }
+
+    let mut rooms = BTreeMap::new();
+    for (key, events) in wanted {
+        let room = Room::make(link, &key, max_len, events).await?;
+        rooms.insert(key, room);
+    }
+
+    for request in std::mem::take(requests) {
+        match rooms.get_mut(&request.key).expect("each stream was measured").take(request.events) {
+            Ok(()) => requests.push(request),
+            // The event is not to blame, so this attempt does not bring it closer to the dead letters.
+            Err(reason) => drop(request.sender.send(Outcome::Unreached { reason })),
+        }
+    }
+    Ok(())
 }
 
 fn outcome(reply: Option<Reply>) -> Outcome {

@@ -81,6 +81,14 @@ fn with_host(url: &str) -> String {
     ServiceUrl::parse(url).map_or_else(|| url.to_owned(), |service| service.example())
 }
 
+/// The query of a stream's URL without a valid `&max-len=NUMBER` at its end.
+fn without_cap(query: &str) -> &str {
+    match query.rsplit_once("&max-len=") {
+        Some((rest, max_len)) if max_len.parse::<u64>().is_ok_and(|max_len| max_len > 0) => rest,
+        _ => query,
+    }
+}
+
 fn is_valid(url: &str) -> bool {
     hosts_of(&with_host(url)).is_some() && url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
 }
@@ -88,7 +96,7 @@ fn is_valid(url: &str) -> bool {
 fn check_broker(written: &str) -> Result<(), StepProblem> {
     let url = &with_host(written);
     let name = match url.split_once('?') {
-        Some((_, query)) if url.starts_with("redis") => query.strip_prefix("stream="),
+        Some((_, query)) if url.starts_with("redis") => without_cap(query).strip_prefix("stream="),
         Some((topic, "sasl=plain" | "sasl=scram-sha-256" | "sasl=scram-sha-512")) => {
             topic.splitn(4, '/').nth(3)
         }
@@ -158,11 +166,11 @@ mod tests {
     #[test]
     fn the_host_is_fixed() {
         let valid = "http://a https://a.example:8080/x?y={input.z} http://[::1]:80/ http://[::1] kafka://a:1,b/t \
-                     rediss://a/2?stream=s kafkas://a/t?sasl=scram-sha-512";
+                     rediss://a/2?stream=s redis://a?stream=s&max-len=9 kafkas://a/t?sasl=scram-sha-512";
         valid.split(' ').for_each(|url| assert_eq!(check_url(url), Ok(())));
         let invalid = "http://{input.host}/x|http://user@a/x|ftp://a/x|http:///x|http://a/x y|http://a/x#y|http://a,b/|\
                        http://a:70000|http://a:+80|kafka://a|kafka://a/|kafka://a/{input.t}|redis://a|redis://:pw@a?stream=s|\
-                       kafka://a/t?sasl=other|kafka://a/?sasl=plain|redis://a/1?sasl=plain";
+                       kafka://a/t?sasl=other|kafka://a/?sasl=plain|redis://a/1?sasl=plain|redis://a?stream=s&max-len=0";
         invalid.split('|').for_each(|url| assert!(check_url(url).is_err(), "{url}"));
     }
 

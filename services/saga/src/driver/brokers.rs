@@ -19,6 +19,11 @@ const TARGETS_MAX: usize = 256;
 pub(crate) fn address(url: &str, credentials: &Credentials) -> (String, Option<String>) {
     let (server, stream) =
         url.split_once("?stream=").map_or((url, None), |(server, key)| (server, Some(key)));
+    // What follows the key is an option for the server's URL.
+    let (stream, server) = match stream.and_then(|stream| stream.split_once('&')) {
+        Some((key, option)) => (Some(key), format!("{server}?{option}")),
+        None => (stream, server.to_owned()),
+    };
     let escaped = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     let login = credentials
         .login
