@@ -6,10 +6,11 @@
 //! or with few requests, there is no answer, but the reason why.
 
 use crate::clocks;
+use crate::errors;
 use crate::incident::{self, REQUESTS_MIN};
 use crate::metrics::Metrics;
 use crate::origins::{self, Origin};
-use crate::places::{Baseline, Places};
+use crate::places::{Baseline, Places, Role};
 use crate::saturation::{self, Saturation, Times};
 use crate::span::{ServiceOperation, Span, Spans};
 use serde::Serialize;
@@ -18,8 +19,6 @@ use std::ops::Range;
 
 /// Calls count as amplified if their number per request reaches this percentage of the usual one.
 const AMPLIFIED_PERCENT: u64 = 150;
-/// An operation that failed this often before the incident says nothing by its failures.
-const USUAL_FAILURES_PERCENT: usize = 10;
 
 /// Calls that are repeated, and so add to an overload.
 #[derive(Clone, PartialEq, Debug, Serialize)]
@@ -66,7 +65,7 @@ pub struct Diagnosis {
 pub enum Unknown {
     #[error("there are no spans")]
     NoSpans,
-    #[error("nothing unusual: no time with many failed or slow requests")]
+    #[error("nothing unusual: no time with more failed or slow requests than the rest")]
     Healthy,
     #[error(
         "the traces begin during the incident ({0} requests before it), so there is nothing to compare with: add earlier ones"
@@ -103,11 +102,15 @@ pub fn diagnose(
     let is_root = |at: usize| if has_beginnings { spans.all[at].parent == 0 } else { parents[at].is_none() };
     let roots: Vec<&Span> = (0..spans.all.len()).filter(|at| is_root(*at)).map(|at| &spans.all[at]).collect();
     let places = Places::new(&spans.all, &parents);
+
     let window = match window {
         Some(Range { start: from, end: to }) => start + (from * 1e9) as u64..start + (to * 1e9) as u64,
-        // A failure that no user notices is no incident.
-        None => incident::find(&places, &roots, &|at| spans.all[at].is_error && is_root(at))
-            .ok_or(Unknown::Healthy)?,
+        None => {
+            let is_unusual = errors::unusual(&spans.all, &(0..u64::MAX), None);
+            // A failure that no user notices is no incident.
+            let roles = roles(&spans.all, &is_unusual, is_root);
+            incident::find(&places, &roots, &roles).ok_or_else(|| why_no_incident(&roots))?
+        }
     };
     let before = roots.iter().filter(|root| root.start_ns < window.start).count();
     if before < REQUESTS_MIN {
@@ -117,15 +120,16 @@ pub fn diagnose(
     if during < REQUESTS_MIN {
         return Err(Unknown::TooFew(during));
     }
-    let usual = usual(&spans.all, window.start);
-    let is_bad = |span: &Span| {
-        let is_slow = |usual: &Baseline| span.duration_ns > usual.slow_ns;
-        span.is_error || usual.get(&span.place).is_some_and(is_slow)
-    };
-    let own_failures = own_failures(&spans.all, &parents, window.start, is_bad);
+
     // A slow span can have begun before the first request that was noticed.
-    let earliest = window.start.saturating_sub((window.end - window.start) / 10);
-    let troubles = places.troubles(window.start, &(earliest..window.end), &|at| own_failures[at]);
+    let searched = window.start.saturating_sub((window.end - window.start) / 10)..window.end;
+    let is_unusual = errors::unusual(&spans.all, &searched, Some(window.start));
+    let is_bad = bad_spans(&spans.all, &is_unusual, window.start);
+    let has_bad_child = has_bad_child(&parents, &is_bad);
+    // A span that fails because of a bad call is a consequence.
+    let roles = roles(&spans.all, &is_unusual, |at| !has_bad_child[at]);
+    let troubles = places.troubles(window.start, &searched, &roles);
+
     let origins = origins::rank(spans, &places, troubles, start);
     let order = order(spans, &parents);
     let first = origins.first();
@@ -142,7 +146,7 @@ pub fn diagnose(
     Ok(Diagnosis {
         from_s: seconds(window.start),
         to_s: seconds(window.end),
-        affected: affected(spans, &roots, &window, is_bad),
+        affected: affected(spans, is_root, &window, &is_bad),
         origins,
         bottleneck,
         saturated,
@@ -176,41 +180,55 @@ fn usual(spans: &[Span], end: u64) -> HashMap<ServiceOperation, Baseline> {
     durations.into_iter().filter_map(|(place, all)| Some((place, Baseline::of(all)?))).collect()
 }
 
-/// For each span, whether it failed although everything below it was well, and its operation rarely failed before.
-fn own_failures(
-    spans: &[Span],
-    parents: &[Option<u32>],
-    healthy_end: u64,
-    is_bad: impl Fn(&Span) -> bool,
-) -> Vec<bool> {
-    let mut counts: HashMap<ServiceOperation, (usize, usize)> = HashMap::new();
-    for span in spans.iter().filter(|span| span.end_ns() < healthy_end) {
-        let (all, failed) = counts.entry(span.place).or_default();
-        *all += 1;
-        *failed += usize::from(span.is_error);
+/// For each span, whether it has an unusual error, or succeeded more slowly than those before `healthy_end`.
+fn bad_spans(spans: &[Span], is_unusual: &[bool], healthy_end: u64) -> Vec<bool> {
+    let usual = usual(spans, healthy_end);
+    let is_slow = |span: &Span| usual.get(&span.place).is_some_and(|usual| span.duration_ns > usual.slow_ns);
+    let is_bad = |(span, is_unusual): (&Span, &bool)| if span.is_error { *is_unusual } else { is_slow(span) };
+    spans.iter().zip(is_unusual).map(is_bad).collect()
+}
+
+fn has_bad_child(parents: &[Option<u32>], is_bad: &[bool]) -> Vec<bool> {
+    let mut has_bad_child = vec![false; parents.len()];
+    for (parent, is_bad) in parents.iter().zip(is_bad) {
+        if let Some(parent) = parent {
+            has_bad_child[*parent as usize] |= is_bad;
+        }
     }
-    let is_unusual = |span: &Span| {
-        counts.get(&span.place).is_none_or(|(all, failed)| failed * 100 < all * USUAL_FAILURES_PERCENT)
+    has_bad_child
+}
+
+/// The role of each span. An unusual error is a failure if `is_to_blame` accepts its position.
+fn roles(spans: &[Span], is_unusual: &[bool], is_to_blame: impl Fn(usize) -> bool) -> Vec<Role> {
+    let role = |at: usize| match (spans[at].is_error, is_unusual[at]) {
+        (true, false) => Role::Ignored,
+        (true, true) if is_to_blame(at) => Role::Failure,
+        _ => Role::Timed,
     };
-    let mut failures: Vec<bool> = spans.iter().map(|span| span.is_error && is_unusual(span)).collect();
-    for (_, parent) in spans.iter().zip(parents).filter(|(span, _)| is_bad(span)) {
-        parent.iter().for_each(|parent| failures[*parent as usize] = false);
-    }
-    failures
+    (0..spans.len()).map(role).collect()
+}
+
+/// If nothing changes but most requests fail, the traces lie entirely within the incident.
+fn why_no_incident(roots: &[&Span]) -> Unknown {
+    let failed = roots.iter().filter(|root| root.is_error).count();
+    if failed * 2 > roots.len() { Unknown::NoBaseline(0) } else { Unknown::Healthy }
 }
 
 fn affected(
     spans: &Spans,
-    roots: &[&Span],
+    is_root: impl Fn(usize) -> bool,
     window: &Range<u64>,
-    is_bad: impl Fn(&Span) -> bool,
+    is_bad: &[bool],
 ) -> Vec<Affected> {
     let mut counts: BTreeMap<ServiceOperation, (u64, u64)> = BTreeMap::new();
-    for root in roots.iter().filter(|root| window.contains(&root.start_ns)) {
-        let (requests, bad) = counts.entry(root.place).or_default();
-        *requests += 1;
-        *bad += u64::from(is_bad(root));
+    for (at, span) in spans.all.iter().enumerate() {
+        if is_root(at) && window.contains(&span.start_ns) {
+            let (requests, bad) = counts.entry(span.place).or_default();
+            *requests += 1;
+            *bad += u64::from(is_bad[at]);
+        }
     }
+
     let mut affected: Vec<Affected> = counts
         .into_iter()
         .filter(|(_, (_, bad))| *bad > 0)

@@ -1,6 +1,6 @@
-//! Finds the incident: the time in which a place was slow, or many requests failed.
+//! Finds the incident: the time in which a place was slow, or more requests failed than usual.
 
-use crate::places::{Places, Trouble};
+use crate::places::{Places, Role, Trouble};
 use crate::span::Span;
 use std::ops::Range;
 
@@ -14,11 +14,7 @@ const EVIDENCE_MIN: f64 = 16.0;
 const LENGTH_MIN_NS: u64 = 3_000_000_000;
 
 /// The time of the clearest trouble, and of all that overlap it. `None` if there is none.
-pub(crate) fn find(
-    places: &Places<'_>,
-    roots: &[&Span],
-    is_failed_root: &dyn Fn(usize) -> bool,
-) -> Option<Range<u64>> {
+pub(crate) fn find(places: &Places<'_>, roots: &[&Span], roles: &[Role]) -> Option<Range<u64>> {
     let mut starts: Vec<u64> = roots.iter().map(|root| root.start_ns).collect();
     starts.sort_unstable();
     let is_incident = |trouble: &Trouble| {
@@ -26,7 +22,7 @@ pub(crate) fn find(
     };
     let with_healthy_part = |divisor: &usize| {
         let healthy_end = *starts.get((starts.len() / divisor).max(REQUESTS_MIN))?;
-        let mut troubles = places.troubles(healthy_end, &(0..u64::MAX), is_failed_root);
+        let mut troubles = places.troubles(healthy_end, &(0..u64::MAX), roles);
         troubles.retain(is_incident);
         let clearest = troubles.iter().max_by(|left, right| left.evidence.total_cmp(&right.evidence))?;
         let overlaps = |time: &&Range<u64>| time.start < clearest.time.end && clearest.time.start < time.end;

@@ -8,6 +8,7 @@
 
 mod clocks;
 mod diagnosis;
+mod errors;
 mod formats;
 mod incident;
 mod metrics;

@@ -29,6 +29,17 @@ pub(crate) struct OperationAndCallee {
     pub(crate) callee: Option<Name>,
 }
 
+/// What a span says about its place.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Role {
+    /// It is bad if it is slow.
+    Timed,
+    /// It is bad because it failed.
+    Failure,
+    /// It has one of the usual errors. Its time says nothing either: such an error can be a timeout.
+    Ignored,
+}
+
 /// What the times of successful spans were like before the incident.
 pub(crate) struct Baseline {
     pub(crate) median_ns: u64,
@@ -99,17 +110,9 @@ impl<'a> Places<'a> {
     }
 
     /// The trouble of each place that has a bad span in `time`, compared with the spans that end before `healthy_end`.
-    /// `has_failed` says whether the span at a position counts as a failure.
-    pub(crate) fn troubles(
-        &self,
-        healthy_end: u64,
-        time: &Range<u64>,
-        has_failed: &dyn Fn(usize) -> bool,
-    ) -> Vec<Trouble> {
-        self.positions
-            .keys()
-            .filter_map(|place| self.trouble(*place, healthy_end, time, has_failed))
-            .collect()
+    /// `roles` has an entry for each span.
+    pub(crate) fn troubles(&self, healthy_end: u64, time: &Range<u64>, roles: &[Role]) -> Vec<Trouble> {
+        self.positions.keys().filter_map(|place| self.trouble(*place, healthy_end, time, roles)).collect()
     }
 
     fn trouble(
@@ -117,13 +120,14 @@ impl<'a> Places<'a> {
         place: OperationAndCallee,
         healthy_end: u64,
         time: &Range<u64>,
-        has_failed: &dyn Fn(usize) -> bool,
+        roles: &[Role],
     ) -> Option<Trouble> {
         let is_healthy = |at: &&usize| self.spans[**at].end_ns() < healthy_end && !self.spans[**at].is_error;
         let healthy = self.during(place, &(0..healthy_end)).iter().filter(is_healthy);
         let baseline = Baseline::of(healthy.map(|at| self.own_ns[*at]).collect());
         let evidence = |at: &usize| match &baseline {
-            _ if has_failed(*at) => EVIDENCE_MAX,
+            _ if roles[*at] == Role::Failure => EVIDENCE_MAX,
+            _ if roles[*at] == Role::Ignored => 0.0,
             // Each doubling adds one, so a few very slow spans are enough.
             Some(usual) if self.own_ns[*at] > usual.slow_ns => {
                 (1.0 + (self.own_ns[*at] as f64 / usual.slow_ns as f64).log2()).min(EVIDENCE_MAX)
@@ -140,7 +144,7 @@ impl<'a> Places<'a> {
         let usual_ns = baseline.as_ref().map_or(0, |usual| usual.median_ns);
         let added_ns = |at: &usize| {
             let delay_ns = self.own_ns[*at].saturating_sub(usual_ns);
-            if has_failed(*at) { delay_ns.max(FAILURE_NS) } else { delay_ns }
+            if roles[*at] == Role::Failure { delay_ns.max(FAILURE_NS) } else { delay_ns }
         };
         let rise_ns =
             bad.iter().map(added_ns).fold(0, u64::saturating_add) / (all.len() as u64 + ASSUMED_SPANS);
@@ -150,7 +154,7 @@ impl<'a> Places<'a> {
 }
 
 /// The consecutive values with the highest sum, and this sum (Kadane's algorithm). `None` if no value is positive.
-fn best_run(values: impl Iterator<Item = f64>) -> Option<(Range<usize>, f64)> {
+pub(crate) fn best_run(values: impl Iterator<Item = f64>) -> Option<(Range<usize>, f64)> {
     let mut best: Option<(Range<usize>, f64)> = None;
     let mut first = 0;
     let mut sum = 0.0;

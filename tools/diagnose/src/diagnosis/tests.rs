@@ -351,3 +351,86 @@ fn a_pause_and_usual_failures_are_no_incident() {
     assert_eq!(with_query(|at| if at / 1_000 == 150 { 500 } else { 10 }), Err(Unknown::Healthy));
     assert_eq!(with_query(|at| slowed(at, 10, 100)).as_deref(), Ok("db (db: get)"));
 }
+
+/// Four minutes with 5 requests a second. A page runs a query, and fails if it does. `query` gets the time and returns
+/// the query's duration and whether it fails. `other` adds unrelated spans.
+fn diagnose_page(
+    window: Option<&std::ops::Range<f64>>,
+    mut query: impl FnMut(u64) -> (u64, bool),
+    mut other: impl FnMut(&mut Shop, u64, u64),
+) -> Result<Diagnosis, Unknown> {
+    let mut shop = Shop { spans: Spans::default(), next_id: 0, noise: None };
+    for trace in 0..1_200 {
+        let at = trace * 200;
+        let (query_ms, is_error) = query(at);
+        let root = shop.add(trace, 0, "web", "page", at, query_ms + 5, is_error);
+        shop.add(trace, root, "db", "query", at + 1, query_ms, is_error);
+        other(&mut shop, 10_000 + trace, at);
+    }
+    diagnose(&mut shop.spans, &Metrics::default(), window)
+}
+
+#[test]
+fn usual_errors_hide_no_cause_and_are_none() {
+    // How often the old page is called, how often it fails, and how long a failure takes.
+    let pages = [(50, 100, 3), (200, 100, 3), (1, 100, 3), (1, 30, 3), (1, 5, 3), (1, 20, 5_000)];
+    for (every, failures_percent, failure_ms) in pages {
+        let with_query = |window, slow_ms: u64| {
+            let mut rng = Rng::new(1);
+            let old_page = |shop: &mut Shop, trace: u64, at: u64| {
+                let is_error = rng.chance(failures_percent, 100);
+                if trace % every == every - 1 {
+                    shop.add(trace, 0, "web", "old", at, if is_error { failure_ms } else { 3 }, is_error);
+                }
+            };
+            diagnose_page(window, |at| (slowed(at, 10, slow_ms), false), old_page)
+        };
+
+        let case = format!("{every} {failures_percent} {failure_ms}");
+        assert_eq!(with_query(None, 10), Err(Unknown::Healthy), "{case}");
+        for window in [None, Some(&(120.0..240.0))] {
+            let found = with_query(window, 40).expect(&case);
+            let origins: Vec<&str> = found.origins.iter().map(|origin| &*origin.place).collect();
+            let affected: Vec<&str> = found.affected.iter().map(|affected| &*affected.place).collect();
+            assert_eq!((origins, affected), (vec!["db: query"], vec!["web: page"]), "{case}");
+            assert!((119.0..121.0).contains(&found.from_s), "{case}: {found:#?}");
+        }
+    }
+}
+
+#[test]
+fn an_error_rate_that_rises_is_an_incident() {
+    // The percentage of failures in each minute.
+    for percents in [[0, 0, 20, 20], [2, 2, 30, 100], [20, 20, 80, 80], [50, 50, 100, 50]] {
+        let mut rng = Rng::new(1);
+        let query = |at: u64| (10, rng.chance(percents[at as usize / 60_000], 100));
+        let found = diagnose_page(None, query, |_, _, _| {}).expect("an incident");
+        assert_eq!(found.origins[0].place, "db: query", "{percents:?}");
+        assert!((110.0..130.0).contains(&found.from_s), "{percents:?}: {found:#?}");
+    }
+}
+
+#[test]
+fn a_new_operation_that_always_fails_is_an_incident() {
+    let new_page = |shop: &mut Shop, trace: u64, at: u64| {
+        if at >= 120_000 {
+            shop.add(trace, 0, "web", "new", at, 3, true);
+        }
+    };
+    let found = diagnose_page(None, |_| (10, false), new_page).expect("an incident");
+    assert_eq!(found.origins[0].place, "web: new");
+}
+
+#[test]
+fn a_call_that_always_fails_does_not_excuse_its_caller() {
+    let found = first_origin(5, |shop, trace, at| {
+        let root = shop.add(trace, 0, "web", "get", at, 10, at >= 120_000);
+        shop.add(trace, root, "cache", "get", at + 1, 1, true);
+    });
+    assert_eq!(found.as_deref(), Ok("web (web: get)"));
+}
+
+#[test]
+fn traces_in_which_everything_fails_have_no_baseline() {
+    assert_eq!(diagnose_page(None, |_| (10, true), |_, _, _| {}), Err(Unknown::NoBaseline(0)));
+}
