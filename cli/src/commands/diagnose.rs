@@ -23,7 +23,7 @@ const SHOWN_MAX: usize = 5;
 ///
 /// Compares the traces of the incident with those before it, and follows the failures down to where they began. Reads
 /// JSON of OpenTelemetry (one document, or one on each line, as collectors write it), Jaeger and Zipkin. Metrics of
-/// Prometheus show which CPU, pool or queue was saturated at that time.
+/// Prometheus show which CPU, memory, pool or queue was saturated at that time.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate analyze traces traces.json
@@ -151,6 +151,8 @@ fn report(found: &Diagnosis, spans: u64) -> String {
             ResourceKind::Cpu => "Add CPU, or stop the work that uses it",
             ResourceKind::Pool => "Find what occupies this pool, or enlarge it",
             ResourceKind::Queue => "Add workers for this queue, or send it less",
+            ResourceKind::Memory => "Find what uses this memory, or add more",
+            ResourceKind::Gc => "Enlarge this heap, or find what allocates so much",
         };
         steps.push(format!("{step}: {}", bottleneck.resource));
     }
@@ -196,7 +198,9 @@ fn resources(found: &Diagnosis) -> String {
         let values = match it.kind {
             _ if it.is_share => format!("{:.0} %, then {:.0} %", usual * 100.0, peak * 100.0),
             ResourceKind::Cpu => format!("{usual:.1} cores, then {peak:.1}"),
-            _ => format!("{usual:.0} waiting, then {peak:.0}"),
+            ResourceKind::Memory => format!("{:.0} MB, then {:.0} MB", usual / 1e6, peak / 1e6),
+            ResourceKind::Gc => format!("{usual:.1} collections a second, then {peak:.1}"),
+            ResourceKind::Pool | ResourceKind::Queue => format!("{usual:.0} waiting, then {peak:.0}"),
         };
         format!("  {}, at {:.1} s: usually {values}\n", it.resource, it.since_s)
     };

@@ -1,6 +1,6 @@
 //! Reads metrics: the text format of Prometheus, OpenMetrics, and the JSON of Prometheus's query API.
 
-use crate::resources::metric_names;
+use crate::resources::{is_irrelevant, metric_names};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -103,8 +103,7 @@ impl Metrics {
         labels: Labels,
         samples: impl IntoIterator<Item = (u64, f64)>,
     ) -> Result<(), MetricsError> {
-        // The other modes of a processor say nothing more.
-        if labels.get("mode").is_some_and(|mode| mode != "idle") && name == "node_cpu_seconds_total" {
+        if is_irrelevant(name, &labels) {
             return Ok(());
         }
         let all = self.all.entry(name).or_default();

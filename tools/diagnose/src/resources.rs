@@ -1,7 +1,8 @@
 //! The metrics that show whether a resource is saturated, under the names that the usual exporters give them.
 
-use Measure::{Busy, Growth, Idle, Share};
-use ResourceKind::{Cpu, Pool, Queue};
+use crate::metrics::Labels;
+use Measure::{Busy, Free, Growth, Idle, Share, TimeSpent};
+use ResourceKind::{Cpu, Gc, Memory, Pool, Queue};
 use serde::Serialize;
 
 /// What can be saturated.
@@ -11,6 +12,30 @@ pub enum ResourceKind {
     Cpu,
     Pool,
     Queue,
+    Memory,
+    /// Garbage collection.
+    Gc,
+}
+
+impl ResourceKind {
+    /// Labels that tell the parts of one resource apart. The values of the parts are added.
+    pub(crate) fn part_labels(self) -> &'static [&'static str] {
+        match self {
+            Cpu | Pool | Queue => &["cpu", "mode", "datid", "datname", "partition"],
+            Memory => &["go_memory_type", "v8js_heap_space_name", "gc_heap_generation"],
+            Gc => &[
+                "gc",
+                "action",
+                "cause",
+                "kind",
+                "generation",
+                "jvm_gc_name",
+                "jvm_gc_action",
+                "v8js_gc_type",
+                "gc_heap_generation",
+            ],
+        }
+    }
 }
 
 /// How the value of a metric shows saturation. The value of a counter is its increase per second.
@@ -22,23 +47,41 @@ pub(crate) enum Measure {
     Idle,
     /// It reaches the part `full` of another metric.
     Share { of: &'static str, full: f64 },
+    /// It is the part of another metric that is still free.
+    Free { of: &'static str },
+    /// It is the part of the time that goes to overhead. It is far above the usual one, and at least `least`.
+    TimeSpent { least: f64 },
     /// The capacity is unknown. The value is far above the usual one, and at least `least`.
     Growth { least: f64 },
 }
 
+impl Measure {
+    /// The metric that has the capacity.
+    pub(crate) fn capacity(self) -> Option<&'static str> {
+        match self {
+            Share { of, .. } | Free { of } => Some(of),
+            Busy | Idle | TimeSpent { .. } | Growth { .. } => None,
+        }
+    }
+}
+
 /// The part of a capacity from which requests begin to wait.
 pub(crate) const FULL: f64 = 0.9;
-/// Labels that tell the parts of one resource apart. The values of the parts are added.
-pub(crate) const PARTS: [&str; 5] = ["cpu", "mode", "datid", "datname", "partition"];
 const WAITING: Measure = Growth { least: 5.0 };
 /// A backlog of messages is never quite empty.
 const BACKLOG: Measure = Growth { least: 100.0 };
+/// A small heap triples between two collections.
+const BYTES: Measure = Growth { least: 100e6 };
+const COLLECTING: Measure = TimeSpent { least: 0.1 };
+/// Collections per second, for runtimes that do not report their duration.
+const COLLECTIONS: Measure = Growth { least: 5.0 };
 
 const fn of(capacity: &'static str) -> Measure {
     Share { of: capacity, full: FULL }
 }
 
-pub(crate) const RESOURCES: [(ResourceKind, &str, Measure); 23] = [
+/// If a metric has several entries, the first one whose capacity is known applies.
+pub(crate) const RESOURCES: &[(ResourceKind, &str, Measure)] = &[
     (Cpu, "node_cpu_seconds_total", Idle),
     (
         Cpu,
@@ -67,14 +110,63 @@ pub(crate) const RESOURCES: [(ResourceKind, &str, Measure); 23] = [
     (Queue, "etcd_server_proposals_pending", WAITING),
     (Queue, "quorate_redis_queued_requests", WAITING),
     (Queue, "quorate_relay_waiting_events", BACKLOG),
+    (Memory, "node_memory_MemAvailable_bytes", Free { of: "node_memory_MemTotal_bytes" }),
+    (Memory, "container_memory_working_set_bytes", of("container_spec_memory_limit_bytes")),
+    (Memory, "container_memory_working_set_bytes", BYTES),
+    (Memory, "process_resident_memory_bytes", BYTES),
+    (Memory, "process_memory_usage_bytes", BYTES),
+    (Memory, "jvm_memory_used_bytes", of("jvm_memory_max_bytes")),
+    (Memory, "jvm_memory_used_bytes", of("jvm_memory_limit_bytes")),
+    (Memory, "jvm_memory_used_bytes", BYTES),
+    (Memory, "jvm_memory_bytes_used", of("jvm_memory_bytes_max")),
+    (Memory, "jvm_memory_bytes_used", BYTES),
+    (Memory, "go_memstats_heap_alloc_bytes", BYTES),
+    (Memory, "go_memstats_heap_inuse_bytes", BYTES),
+    (Memory, "go_memory_used_bytes", BYTES),
+    // The total size of this heap grows with it, so it is no capacity.
+    (Memory, "nodejs_heap_size_used_bytes", BYTES),
+    (Memory, "v8js_memory_heap_used_bytes", BYTES),
+    (Memory, "dotnet_total_memory_bytes", BYTES),
+    (Memory, "dotnet_process_memory_working_set_bytes", BYTES),
+    (Memory, "dotnet_gc_last_collection_heap_size_bytes", BYTES),
+    (Gc, "jvm_gc_pause_seconds_sum", COLLECTING),
+    (Gc, "jvm_gc_collection_seconds_sum", COLLECTING),
+    (Gc, "jvm_gc_duration_seconds_sum", COLLECTING),
+    (Gc, "go_gc_duration_seconds_sum", COLLECTING),
+    // Go collects concurrently, so its pauses stay short even if it collects all the time.
+    (Gc, "go_gc_duration_seconds_count", COLLECTIONS),
+    (Gc, "nodejs_gc_duration_seconds_sum", COLLECTING),
+    (Gc, "v8js_gc_duration_seconds_sum", COLLECTING),
+    (Gc, "dotnet_gc_pause_time_seconds_total", COLLECTING),
+    (Gc, "dotnet_collection_count_total", COLLECTIONS),
+    (Gc, "dotnet_gc_collections_total", COLLECTIONS),
+    (Gc, "python_gc_collections_total", COLLECTIONS),
+    (Gc, "cpython_gc_collections_total", COLLECTIONS),
 ];
+
+/// Whether a series says nothing about saturation, although its metric does.
+pub(crate) fn is_irrelevant(name: &str, labels: &Labels) -> bool {
+    match name {
+        // The other modes of a processor say nothing more.
+        "node_cpu_seconds_total" => labels.get("mode").is_some_and(|mode| mode != "idle"),
+        // The pools for young objects fill up before every collection.
+        _ if name.starts_with("jvm_memory_") => {
+            let is_young =
+                |pool: &String| ["Eden", "Survivor", "Young"].iter().any(|word| pool.contains(word));
+            ["id", "jvm_memory_pool_name"].iter().filter_map(|label| labels.get(*label)).any(is_young)
+        }
+        _ => false,
+    }
+}
+
+/// Whether the value of a metric only ever rises, so that its rate matters.
+pub(crate) fn is_counter(name: &str) -> bool {
+    ["_total", "_sum", "_count"].iter().any(|suffix| name.ends_with(suffix))
+}
 
 /// The names of all metrics that a diagnosis uses.
 pub fn metric_names() -> impl Iterator<Item = &'static str> {
-    RESOURCES.iter().flat_map(|(_, name, measure)| {
-        let capacity = if let Share { of, .. } = measure { Some(*of) } else { None };
-        [Some(*name), capacity].into_iter().flatten()
-    })
+    RESOURCES.iter().flat_map(|(_, name, measure)| [Some(*name), measure.capacity()]).flatten()
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@
 //! only if a sample lies between them.
 
 use crate::metrics::{Labels, Metrics, Series};
-use crate::resources::{FULL, Measure, PARTS, RESOURCES, ResourceKind};
+use crate::resources::{FULL, Measure, RESOURCES, ResourceKind, is_counter};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// Without a known capacity, a value must grow by this factor.
@@ -38,11 +38,19 @@ pub struct Saturation {
     /// The first sample that shows it, in seconds since the first span.
     pub since_s: f64,
     pub onset: Onset,
-    /// Whether the values are parts of a capacity, from 0 to 1. Otherwise, they are cores or lengths.
+    /// Whether the values are parts of a capacity or of the time, from 0 to 1. Otherwise, they are cores, lengths,
+    /// bytes, or collections per second.
     pub is_share: bool,
     /// The median before the incident, and the highest value while it was saturated.
     pub usual: f64,
     pub peak: f64,
+}
+
+impl Saturation {
+    /// More memory and more collections often do no harm. Only a known limit, or lost time, shows that they do.
+    fn is_weak_evidence(&self) -> bool {
+        matches!(self.kind, ResourceKind::Memory | ResourceKind::Gc) && !self.is_share
+    }
 }
 
 /// The times of an incident, in milliseconds since 1970.
@@ -57,21 +65,25 @@ pub(crate) struct Times {
 /// it.
 pub(crate) fn find(metrics: &Metrics, times: &Times, services: &[String]) -> (Vec<Saturation>, usize) {
     let mut found = Vec::new();
-    let mut compared = 0;
-    for (kind, name, measure) in RESOURCES {
-        for (labels, series) in levels(metrics, name, measure) {
+    let mut compared = BTreeSet::new();
+    for &(kind, name, measure) in RESOURCES {
+        for (labels, series) in levels(metrics, kind, name, measure) {
             let mut before: Vec<f64> =
                 series.range(..times.incident.start).map(|(_, value)| *value).collect();
             if before.is_empty() || series.range(times.incident.clone()).next().is_none() {
                 continue;
             }
-            compared += 1;
+            // An earlier entry for this metric knows its capacity.
+            if !compared.insert((name, labels.clone())) {
+                continue;
+            }
+
             before.sort_by(f64::total_cmp);
             let usual = before[(before.len() - 1) / 2];
             let full = match measure {
-                Measure::Busy | Measure::Idle => FULL,
+                Measure::Busy | Measure::Idle | Measure::Free { .. } => FULL,
                 Measure::Share { full, .. } => full,
-                Measure::Growth { least } => least.max(usual * GROWTH_FACTOR),
+                Measure::Growth { least } | Measure::TimeSpent { least } => least.max(usual * GROWTH_FACTOR),
             };
             let Some((began, peak)) =
                 saturated(&series, full, times, is_counter(name)).filter(|_| usual < full)
@@ -97,15 +109,17 @@ pub(crate) fn find(metrics: &Metrics, times: &Times, services: &[String]) -> (Ve
         }
     }
     found.sort_by(|left, right| left.onset.cmp(&right.onset).then(left.since_s.total_cmp(&right.since_s)));
-    (found, compared)
+    (found, compared.len())
 }
 
 /// The resource that explains the trouble in the service `origin`, if one does. Its own resources come first, then
-/// those that no service has for itself, such as a machine or a database.
+/// those that no service has for itself, such as a machine or a database. Weak evidence counts only if there is
+/// no other.
 pub(crate) fn bottleneck<'a>(all: &'a [Saturation], origin: Option<&str>) -> Option<&'a Saturation> {
-    let mut early = all.iter().filter(|found| found.onset != Onset::After);
-    let own = early.clone().find(|found| origin.is_none() || found.service.as_deref() == origin);
-    own.or_else(|| early.find(|found| found.service.is_none()))
+    let is_own = |found: &Saturation| origin.is_none() || found.service.as_deref() == origin;
+    let early = all.iter().filter(|found| found.onset != Onset::After);
+    let candidates = early.filter(|found| is_own(found) || found.service.is_none());
+    candidates.min_by_key(|found| (found.is_weak_evidence(), !is_own(found)))
 }
 
 /// The first run of values from `full` on that reaches into the incident: between which times it began, and its highest
@@ -128,10 +142,10 @@ fn saturated(series: &Series, full: f64, times: &Times, is_rate: bool) -> Option
 }
 
 /// How much of each resource of this metric is in use.
-fn levels(metrics: &Metrics, name: &str, measure: Measure) -> BTreeMap<Labels, Series> {
-    let mut all = totals(metrics, name, matches!(measure, Measure::Idle));
-    if let Measure::Share { of, .. } = measure {
-        let capacities = totals(metrics, of, false);
+fn levels(metrics: &Metrics, kind: ResourceKind, name: &str, measure: Measure) -> BTreeMap<Labels, Series> {
+    let mut all = totals(metrics, kind, name, matches!(measure, Measure::Idle));
+    if let Some(of) = measure.capacity() {
+        let capacities = totals(metrics, kind, of, false);
         for (labels, series) in &mut all {
             // A capacity can lack labels, if several resources have the same one.
             let is_shared = |(fewer, _): &(&Labels, &Series)| {
@@ -144,7 +158,8 @@ fn levels(metrics: &Metrics, name: &str, measure: Measure) -> BTreeMap<Labels, S
                 let Some((_, capacity)) = latest.filter(|(_, capacity)| **capacity > 0.0) else {
                     return false;
                 };
-                *value /= capacity;
+                let share = *value / capacity;
+                *value = if matches!(measure, Measure::Free { .. }) { 1.0 - share } else { share };
                 true
             });
         }
@@ -154,11 +169,11 @@ fn levels(metrics: &Metrics, name: &str, measure: Measure) -> BTreeMap<Labels, S
 
 /// The values of a metric, or the rates of a counter, with the parts of each resource added. With `is_idle`, it is the
 /// mean time in which the parts are not idle.
-fn totals(metrics: &Metrics, name: &str, is_idle: bool) -> BTreeMap<Labels, Series> {
+fn totals(metrics: &Metrics, kind: ResourceKind, name: &str, is_idle: bool) -> BTreeMap<Labels, Series> {
     let mut sums: BTreeMap<Labels, BTreeMap<u64, (f64, f64)>> = BTreeMap::new();
     for (labels, series) in metrics.all.get(name).into_iter().flatten() {
         let mut labels = labels.clone();
-        labels.retain(|name, _| !PARTS.contains(&name.as_str()));
+        labels.retain(|name, _| !kind.part_labels().contains(&name.as_str()));
         let sums = sums.entry(labels).or_default();
         let mut add = |at: u64, value: f64| {
             let (sum, count) = sums.entry(at).or_default();
@@ -178,10 +193,6 @@ fn totals(metrics: &Metrics, name: &str, is_idle: bool) -> BTreeMap<Labels, Seri
     }
     let total = |(at, (sum, count)): (u64, (f64, f64))| (at, if is_idle { 1.0 - sum / count } else { sum });
     sums.into_iter().map(|(labels, sums)| (labels, sums.into_iter().map(total).collect())).collect()
-}
-
-fn is_counter(name: &str) -> bool {
-    name.ends_with("_total")
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::{Diagnosis, Unknown, diagnose};
 use crate::span::{Span, Spans};
-use crate::{Metrics, Onset};
+use crate::{Metrics, Onset, Saturation};
 use quorate_testkit::seeds;
 use quorate_types::Rng;
 
@@ -179,11 +179,12 @@ fn noise_hides_no_cause_and_is_none() {
 
 /// A sample each second for half a minute. Its value, or the rate of a counter, is `high` in `during`.
 fn series(name: &str, low: f64, high: f64, during: std::ops::Range<u64>) -> String {
+    let is_counter = ["_total{", "_sum{", "_count{"].iter().any(|suffix| name.contains(suffix));
     let mut sum = 0.0;
     let line = |second: u64| {
         let value = if during.contains(&second) { high } else { low };
         sum += value;
-        format!("{name} {} {second}\n", if name.contains("_total") { sum } else { value })
+        format!("{name} {} {second}\n", if is_counter { sum } else { value })
     };
     (0..30).map(line).collect()
 }
@@ -237,6 +238,54 @@ fn the_resource_that_was_saturated_first_is_the_bottleneck() {
     let connections =
         database("a") + &database("b") + &series("pg_settings_max_connections", 100.0, 0.0, 0..0);
     check(&connections, &[Onset::Before], Some("pg_stat_database_numbackends{}"));
+}
+
+#[test]
+fn memory_and_garbage_collection_can_be_the_bottleneck() {
+    let check = |text: String, expect: &[&str]| {
+        let found = diagnose_with_metrics(|_| Fault::SlowQuery { service: 2 }, &text).expect("an incident");
+        let name = |found: &Saturation| found.resource.split('{').next().unwrap().to_owned();
+        // The bottleneck comes first.
+        let others = found.saturated.iter().filter(|other| Some(*other) != found.bottleneck.as_ref());
+        let names: Vec<String> = found.bottleneck.iter().chain(others).map(name).collect();
+        assert_eq!((found.bottleneck.is_some(), names.join(" ")), (!expect.is_empty(), expect.join(" ")));
+    };
+    let rise = |name: &str, labels: &str, low: f64, high: f64| {
+        series(&format!("{name}{{job=\"orders\",{labels}}}"), low, high, 10..30)
+    };
+    let with_limit = |name: &str, limit: &str, labels: &str, limit_bytes: f64| {
+        rise(name, labels, 6e8, 9.5e8) + &rise(limit, labels, limit_bytes, limit_bytes)
+    };
+
+    let heap = "jvm_memory_used_bytes";
+    check(with_limit(heap, "jvm_memory_max_bytes", "id=\"G1 Old Gen\"", 1e9), &[heap]);
+    check(with_limit(heap, "jvm_memory_limit_bytes", "jvm_memory_pool_name=\"G1 Old Gen\"", 1e9), &[heap]);
+    check(with_limit(heap, "jvm_memory_max_bytes", "id=\"PS Eden Space\"", 1e9), &[]);
+
+    // Growth counts only without a known limit.
+    let container = "container_memory_working_set_bytes";
+    let limit = |bytes| rise("container_spec_memory_limit_bytes", "", bytes, bytes);
+    let grown = rise(container, "", 2e8, 9.5e8);
+    check(grown.clone() + &limit(1e9), &[container]);
+    check(grown.clone() + &limit(0.0), &[container]);
+    check(grown + &limit(8e9), &[]);
+    check(rise("go_memstats_heap_alloc_bytes", "", 4e6, 4e7), &[]);
+
+    let available = "node_memory_MemAvailable_bytes";
+    check(rise(available, "", 5e8, 5e7) + &rise("node_memory_MemTotal_bytes", "", 1e9, 1e9), &[available]);
+
+    // The pauses of all causes add up.
+    let pauses = "jvm_gc_pause_seconds_sum";
+    let cause = |cause: &str| rise(pauses, &format!("cause=\"{cause}\""), 0.005, 0.06);
+    check(cause("a"), &[]);
+    check(cause("a") + &cause("b"), &[pauses]);
+    check(rise("nodejs_gc_duration_seconds_sum", "", 0.12, 0.15), &[]);
+    check(rise("python_gc_collections_total", "", 2.0, 40.0), &["python_gc_collections_total"]);
+
+    // Mere growth does not displace a full queue, even if it came first.
+    let resident = "process_resident_memory_bytes";
+    let early = series(&format!("{resident}{{job=\"orders\"}}"), 1e8, 9e8, 8..30);
+    check(early + &rise("executor_queued_tasks", "", 0.0, 50.0), &["executor_queued_tasks", resident]);
 }
 
 #[test]
