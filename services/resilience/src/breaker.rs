@@ -61,6 +61,13 @@ impl Breaker {
         }
     }
 
+    /// A breaker that begins open, because the failures were counted elsewhere.
+    pub(crate) fn opened(policy: BreakerPolicy, now: Time, rng: &mut Rng) -> Breaker {
+        let mut breaker = Breaker::new(policy);
+        breaker.open(now, rng);
+        breaker
+    }
+
     /// Applies a new policy, and keeps the state.
     pub(crate) fn set_policy(&mut self, policy: BreakerPolicy) {
         self.window.set_length(policy.window_ms);

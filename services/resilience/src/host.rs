@@ -1,7 +1,8 @@
 //! One host of an upstream: its breakers, its limit, and the calls that it is working on.
 //!
 //! The host has a breaker, and so has each [`crate::Operation`]. The host's breaker refuses operations that do not
-//! succeed at the moment, if most others fail or the host cannot be reached.
+//! succeed at the moment, if most others fail or the host cannot be reached. A [`crate::Target`] that keeps failing
+//! counts once for both, and gets its own breaker.
 
 use crate::breaker::{Breaker, Permit};
 use crate::limit::ConcurrencyLimit;
@@ -9,6 +10,7 @@ use crate::operations::{HealthSignal, OperationPermit, Operations};
 use crate::outcome::{Outcome, Refusal};
 use crate::policy::Policy;
 use crate::request::{Blame, Request};
+use crate::targets::{TargetPermit, Targets};
 use crate::unresponsive::SilenceState;
 use quorate_types::{Rng, Time};
 use std::sync::Arc;
@@ -26,6 +28,8 @@ pub(crate) struct Host {
     pub(crate) silence: SilenceState,
     pub(crate) breaker: Option<Breaker>,
     pub(crate) operations: Operations,
+    /// `None` if there is no breaker.
+    pub(crate) targets: Option<Targets>,
     pub(crate) limit: Option<ConcurrencyLimit>,
 }
 
@@ -37,6 +41,7 @@ pub(crate) struct HostPermit {
     /// From the breaker of the host.
     host: Option<Permit>,
     operation: Option<OperationPermit>,
+    target: Option<TargetPermit>,
 }
 
 impl Host {
@@ -53,6 +58,7 @@ impl Host {
             silence: SilenceState::default(),
             breaker,
             operations,
+            targets: policy.breaker.clone().map(Targets::new),
             limit,
         }
     }
@@ -64,6 +70,10 @@ impl Host {
             (breaker, policy) => *breaker = policy.clone().map(Breaker::new),
         }
         self.operations.set_policy(policy.breaker.clone());
+        match (&mut self.targets, &policy.breaker) {
+            (Some(targets), Some(policy)) => targets.set_policy(policy.clone()),
+            (targets, policy) => *targets = policy.clone().map(Targets::new),
+        }
         match (&mut self.limit, &policy.limit) {
             (Some(limit), Some(policy)) => limit.set_policy(policy.clone()),
             (limit, policy) => *limit = policy.clone().map(ConcurrencyLimit::new),
@@ -85,7 +95,10 @@ impl Host {
         if is_upload && self.limit.as_ref().is_some_and(is_full) {
             return Err(Refusal::Overloaded);
         }
-        let own = operation.and_then(|operation| self.operations.refusal(now, operation));
+
+        let target = if let Blame::Target(target) = blame { Some(target) } else { None };
+        let own = target.and_then(|target| self.targets.as_ref()?.refusal(now, target));
+        let own = own.or_else(|| self.operations.refusal(now, operation?));
         let refusal = own.or_else(|| {
             let refusal = self.breaker.as_ref()?.refusal(now)?;
             let works = operation.is_some_and(|operation| self.operations.is_healthy(now, operation));
@@ -94,11 +107,13 @@ impl Host {
         if let Some(retry_after) = refusal {
             return Err(Refusal::BreakerOpen { retry_after });
         }
+
         let pass = HostPermit {
             is_upload,
             blame,
             host: self.breaker.as_mut().and_then(|breaker| breaker.admit(now).ok()),
             operation: operation.map(|operation| self.operations.admit(now, operation)),
+            target: self.targets.as_mut().zip(target).map(|(targets, target)| targets.admit(now, target)),
         };
         self.in_flight += 1;
         self.uploads += u32::from(is_upload);
@@ -122,6 +137,7 @@ impl Host {
         self.in_flight -= 1;
         self.uploads -= u32::from(pass.is_upload);
         self.silence.on_end(now, started, outcome);
+
         let has_failed = match outcome {
             Outcome::Succeeded => Some(false),
             // One bad request that is sent three times is one failure.
@@ -131,9 +147,18 @@ impl Host {
             // A host that sheds some load still does the rest. The limit deals with that.
             Outcome::Rejected | Outcome::Canceled => None,
         };
+        let has_failed = self.without_repetitions(now, pass, outcome, has_failed, rng);
+
+        let is_target_blocked = self
+            .targets
+            .as_ref()
+            .zip(pass.target)
+            .is_some_and(|(targets, permit)| targets.is_blocked(permit));
         // Early errors are no sign of speed.
         let is_overloaded = match outcome {
             Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::Canceled => None,
+            // A target that hangs would lower the limit with every probe, until its probes fill it.
+            Outcome::TimedOut if is_target_blocked => None,
             Outcome::TimedOut | Outcome::Rejected => Some(true),
             Outcome::Succeeded => Some(false),
         };
@@ -146,11 +171,36 @@ impl Host {
         {
             limit.on_end(now, now.since(started), is_overloaded);
         }
-        let is_vote = is_vote && (pass.blame == Blame::Host || outcome == Outcome::Succeeded);
+
+        let is_vote = is_vote && (pass.blame != Blame::Operation || outcome == Outcome::Succeeded);
         if let (Some(breaker), Some(pass)) = (&mut self.breaker, pass.host) {
             // Whether a host can be reached does not depend on the operation.
             let counts = is_vote || outcome == Outcome::Unreached;
             breaker.on_end(now, pass, has_failed.filter(|_| counts), rng);
         }
+    }
+
+    /// Records the result of a call for its target. Returns what counts for the breakers of the operation and the host:
+    /// `has_failed`, or `None` if the target has only failed once more.
+    fn without_repetitions(
+        &mut self,
+        now: Time,
+        pass: HostPermit,
+        outcome: Outcome,
+        has_failed: Option<bool>,
+        rng: &mut Rng,
+    ) -> Option<bool> {
+        let operation = pass.operation.map(|permit| permit.operation);
+        if let Some((operation, has_failed)) = operation.zip(has_failed) {
+            self.operations.on_result(now, operation, has_failed);
+        }
+        let Some((targets, permit)) = self.targets.as_mut().zip(pass.target) else { return has_failed };
+
+        // Whether a host can be reached does not depend on the target.
+        let has_target_failed = has_failed.filter(|_| outcome != Outcome::Unreached);
+        let is_operation_failing = has_target_failed == Some(true)
+            && operation.is_none_or(|operation| self.operations.fails_too_often(now, operation, 1));
+        let is_repetition = targets.on_end(now, permit, has_target_failed, is_operation_failing, rng);
+        has_failed.filter(|_| !is_repetition)
     }
 }

@@ -19,6 +19,7 @@ mod policy;
 mod quantile;
 mod refresh;
 mod request;
+mod targets;
 mod unresponsive;
 mod upstream;
 mod window;
@@ -33,4 +34,5 @@ pub use policy::{
 };
 pub use refresh::should_refresh;
 pub use request::{Blame, Request};
+pub use targets::Target;
 pub use upstream::{Attempt, Counts, HostState, Upstream};

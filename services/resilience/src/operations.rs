@@ -29,7 +29,7 @@ pub struct Operation(pub u64);
 /// The permission for a call of an operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OperationPermit {
-    operation: Operation,
+    pub(crate) operation: Operation,
     passes: [Option<Permit>; 2],
 }
 
@@ -44,6 +44,8 @@ pub(crate) struct HealthSignal {
 #[derive(Clone, Debug)]
 struct Cell {
     breaker: Option<Breaker>,
+    /// The calls, and how many failed. Unlike the breaker, it counts every failure of a [`crate::Target`].
+    results: Window,
     /// The calls, and how many were overloaded.
     load: Window,
     in_flight: u32,
@@ -65,6 +67,7 @@ impl Operations {
     /// Applies a new policy, and keeps the state.
     pub(crate) fn set_policy(&mut self, policy: Option<BreakerPolicy>) {
         for cell in &mut self.cells {
+            cell.results.set_length(window_ms(policy.as_ref()));
             match (&mut cell.breaker, &policy) {
                 (Some(breaker), Some(policy)) => breaker.set_policy(policy.clone()),
                 (breaker, policy) => *breaker = policy.clone().map(Breaker::new),
@@ -77,7 +80,8 @@ impl Operations {
     fn of(&mut self, Operation(number): Operation) -> [&mut Cell; 2] {
         if self.cells.is_empty() {
             let breaker = self.policy.clone().map(Breaker::new);
-            let cell = Cell { breaker, load: Window::new(OVERLOAD_MS), in_flight: 0 };
+            let results = Window::new(window_ms(self.policy.as_ref()));
+            let cell = Cell { breaker, results, load: Window::new(OVERLOAD_MS), in_flight: 0 };
             self.cells = vec![cell; 2 * CELLS];
         }
         let (first, second) = self.cells.split_at_mut(CELLS);
@@ -98,10 +102,21 @@ impl Operations {
 
     /// Whether enough calls of this operation failed to say that it does not work at the moment.
     pub(crate) fn is_failing(&mut self, now: Time, operation: Operation) -> bool {
-        let votes_max = self.votes_max();
-        self.of(operation).into_iter().all(|cell| {
-            cell.breaker.as_mut().is_some_and(|it| it.recent(now).calls > votes_max && !it.is_healthy(now))
-        })
+        self.fails_too_often(now, operation, self.votes_max() + 1)
+    }
+
+    /// Whether this operation had at least `calls_min` recent calls, and more of them failed than the policy allows.
+    pub(crate) fn fails_too_often(&mut self, now: Time, operation: Operation, calls_min: u32) -> bool {
+        let Some(percent) = self.policy.as_ref().map(|policy| policy.failures_percent) else { return false };
+        let results = self.of(operation).map(|cell| cell.results.sum(now));
+        results.iter().all(|results| results.calls >= calls_min && results.fails(percent))
+    }
+
+    /// Records the result of a call, whether or not the breakers count it.
+    pub(crate) fn on_result(&mut self, now: Time, operation: Operation, has_failed: bool) {
+        for cell in self.of(operation) {
+            cell.results.add(now, has_failed);
+        }
     }
 
     /// An operation with more calls speaks only for itself.
@@ -160,4 +175,9 @@ impl Operations {
             is_strained && cells.any(|cell| !cell.load.sum(now).fails(OVERLOADED_PERCENT));
         HealthSignal { is_vote, is_overloaded_alone }
     }
+}
+
+/// How long results count. Without a breaker, nobody reads them.
+fn window_ms(policy: Option<&BreakerPolicy>) -> u64 {
+    policy.map_or(0, |policy| policy.window_ms)
 }

@@ -2,6 +2,7 @@
 
 use crate::operations::Operation;
 use crate::policy::Priority;
+use crate::targets::Target;
 
 /// What the policies need to know about a request.
 #[derive(Clone, Copy, Default, Debug)]
@@ -22,4 +23,6 @@ pub enum Blame {
     Host,
     /// Only that of the operation. The request has failed before, so its failure says little about others.
     Operation,
+    /// Those of the host and of the operation if this target has not failed before, and otherwise only its own.
+    Target(Target),
 }

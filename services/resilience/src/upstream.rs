@@ -14,6 +14,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::policy::{InvalidPolicy, Policy};
 use crate::quantile::Quantile;
 use crate::request::Request;
+use crate::targets::Targets;
 use quorate_types::{Rng, Time};
 use serde::Serialize;
 use std::sync::Arc;
@@ -70,7 +71,7 @@ pub struct HostState {
     pub limit: Option<u32>,
     /// `None` if there is no breaker.
     pub breaker: Option<BreakerState>,
-    /// How many operations are blocked by their own breakers.
+    /// How many operations and targets are blocked by their own breakers.
     pub blocked_operations: usize,
 }
 
@@ -353,7 +354,7 @@ impl Upstream {
             is_down: host.is_down,
             limit: host.limit.as_ref().map(ConcurrencyLimit::limit),
             breaker: host.breaker.as_ref().map(Breaker::state),
-            blocked_operations: host.operations.blocked(),
+            blocked_operations: host.operations.blocked() + host.targets.as_ref().map_or(0, Targets::blocked),
         };
         self.hosts.iter().map(state).collect()
     }

@@ -118,7 +118,9 @@ fn hosts(text: &mut MetricsText, table: &Table) {
     family("quorate_gateway_breaker_closed", "Whether the circuit breaker lets all requests pass.", |host| {
         host.breaker.map(|state| u64::from(state == BreakerState::Closed))
     });
-    family("quorate_gateway_blocked_paths", "Paths that their own circuit breakers block.", |host| {
-        Some(host.blocked_operations as u64)
-    });
+    family(
+        "quorate_gateway_blocked_paths",
+        "Paths and URLs that their own circuit breakers block.",
+        |host| Some(host.blocked_operations as u64),
+    );
 }

@@ -162,7 +162,8 @@ fn options(request: &Request<Body>, present: Present, route: &Route) -> Options 
     };
     let deadline = time_left.map(|left| Instant::now() + left);
     let operation = Some(route.upstream.operation(request.method(), request.uri().path()));
-    Options { deadline, priority, repeat, operation, upload: None }
+    let target = Some(route.upstream.target(request));
+    Options { deadline, priority, repeat, operation, target, upload: None }
 }
 
 /// Removes what belongs to the connection to the upstream. Returns what the response says about the upstream.

@@ -2,11 +2,12 @@
 
 use crate::body::Body;
 use crate::config::{ClientTlsConfig, ConfigError, UpstreamConfig};
+use http::header::HOST;
 use http::uri::{PathAndQuery, Scheme};
 use http::{Method, Request, Response, Uri, Version};
 use quorate_http::{HttpError, Pool};
-use quorate_resilience::Operation;
 use quorate_resilience::driver::Caller;
+use quorate_resilience::{Operation, Target};
 use quorate_types::Histogram;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub(crate) struct Upstream {
     pool: Pool<Body>,
     /// From the request to the head of the response, with all attempts.
     pub(crate) latency: Histogram,
-    /// For [`Upstream::operation`]. Nobody else knows which paths are counted together.
+    /// For operations and targets. Nobody else knows which paths are counted together.
     hashes: RandomState,
 }
 
@@ -62,6 +63,11 @@ impl Upstream {
             hasher.write_u8(b'/');
         }
         Operation(hasher.finish())
+    }
+
+    /// Which requests repeat each other: those with the same method and the same URL, including its host and query.
+    pub(crate) fn target<B>(&self, request: &Request<B>) -> Target {
+        Target(self.hashes.hash_one((request.method(), request.headers().get(HOST), request.uri())))
     }
 
     /// Sends a request to one of the hosts.

@@ -1,6 +1,6 @@
 //! The gateway between real clients and upstreams.
 
-use http::{HeaderMap, HeaderValue, Request, Response, Version};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -134,6 +134,46 @@ async fn a_reload_keeps_what_was_learned() {
     assert!(refused.starts_with("HTTP/1.1 503") && refused.contains("retry-after: "), "{refused}");
     let metrics = send(admin, "GET /metrics", "").await;
     assert!(metrics.contains("quorate_gateway_breaker_closed{upstream=\"a\""), "{metrics}");
+}
+
+/// A gateway whose upstream responds with status 500 to URLs that contain `666`. An open breaker stays open.
+async fn start_with_broken_urls() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it listens");
+    tokio::spawn(quorate_http::serve(listener, 0, |request| {
+        let is_broken = request.uri().to_string().contains("666");
+        let status = if is_broken { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK };
+        std::future::ready(quorate_http::text_response(status, "").map(Full::new))
+    }));
+
+    let breaker = "{ window_ms = 3600000, open_ms = 3600000, open_max_ms = 3600000 }";
+    let upstream = format!("hosts = [\"{address}\"]\npolicy.retry = false\npolicy.breaker = {breaker}");
+    start(&config(&upstream)).await.0
+}
+
+#[tokio::test]
+async fn a_broken_url_does_not_block_its_neighbors() {
+    for prefix in ["GET /a/", "GET /a?id=", "POST /a/1/items?id="] {
+        let clients = start_with_broken_urls().await;
+        for expect in ["HTTP/1.1 500"; 20].into_iter().chain(["HTTP/1.1 503"]) {
+            let response = send(clients, &format!("{prefix}666"), "").await;
+            assert!(response.starts_with(expect), "{prefix}: {response}");
+        }
+
+        let response = send(clients, &format!("{prefix}7"), "").await;
+        assert!(response.starts_with("HTTP/1.1 200"), "{prefix}: {response}");
+    }
+}
+
+#[tokio::test]
+async fn a_path_that_fails_for_all_ids_is_blocked() {
+    let clients = start_with_broken_urls().await;
+    for id in 0..20 {
+        assert!(send(clients, &format!("GET /a/666{id}"), "").await.starts_with("HTTP/1.1 500"));
+    }
+
+    assert!(send(clients, "GET /a/7", "").await.starts_with("HTTP/1.1 503"));
+    assert!(send(clients, "GET /a/other", "").await.starts_with("HTTP/1.1 200"));
 }
 
 #[tokio::test]

@@ -2,7 +2,9 @@
 
 use crate::driver::timers::Timers;
 use crate::driver::upload::Upload;
-use crate::{Attempt, InvalidPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Upstream};
+use crate::{
+    Attempt, Blame, InvalidPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Target, Upstream,
+};
 use quorate_types::{Lock, Rng, Time};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,6 +33,8 @@ pub struct Options {
     pub repeat: Repeat,
     /// Calls of one operation do not open the breaker for others. Without it, all calls fail together.
     pub operation: Option<Operation>,
+    /// Repeated failures of one target do not open the breaker for the rest of its operation.
+    pub target: Option<Target>,
     /// Set if the request's body is still arriving. Such a request has no time limit as a whole, except `deadline`.
     pub upload: Option<Arc<Upload>>,
 }
@@ -38,7 +42,8 @@ pub struct Options {
 impl Options {
     fn request(&self) -> Request {
         let is_upload = self.upload.is_some();
-        Request { priority: self.priority, operation: self.operation, is_upload, ..Request::default() }
+        let blame = self.target.map_or(Blame::Host, Blame::Target);
+        Request { priority: self.priority, operation: self.operation, is_upload, blame }
     }
 }
 
