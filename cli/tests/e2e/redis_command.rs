@@ -64,6 +64,18 @@ fn scripts_get_exact_bytes_and_exit_codes() {
 }
 
 #[test]
+fn a_batch_whose_reader_has_left_is_no_success() {
+    let cluster = Cluster::start(&launcher().nodes(1));
+    let mut command = quorate();
+    command.args(["redis", "--endpoints", &cluster.endpoints()]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+
+    drop(child.stdout.take());
+    child.stdin.take().unwrap().write_all(b"incr a\nincr a\n").unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(1));
+}
+
+#[test]
 fn a_subscriber_prints_each_message() {
     let cluster = Cluster::start(&launcher().nodes(1));
     let dir = tempfile::tempdir().unwrap();

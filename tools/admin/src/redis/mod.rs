@@ -179,6 +179,12 @@ impl Session {
             };
             match result {
                 Ok(()) => {}
+                // For other commands, a reader that stops early is no failure. Here, later writes would be missing.
+                Err(Failure::Stdio(error)) => {
+                    let text =
+                        format!("cannot print the reply to line {number} ({error}); no later line was sent");
+                    return Err(Failure::new(text));
+                }
                 // Later lines may depend on this one, such as `FLUSHDB` on `SELECT`.
                 Err(failure) if !is_interactive => {
                     eprintln!("quorate: stopped at line {number}; the lines before it were sent");
