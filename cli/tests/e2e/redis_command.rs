@@ -39,7 +39,9 @@ fn scripts_get_exact_bytes_and_exit_codes() {
     let mut cluster = Cluster::start(&launcher().nodes(1));
     assert_eq!(piped(&cluster, "kv put bytes --keyspace redis", &vec![0; 400_000]).0, 0);
     assert_eq!(piped(&cluster, "kv put bytes --keyspace redis", b"\xff\0").0, 0);
-    assert_eq!(piped(&cluster, "redis get bytes", b""), (0, b"\xff\0\n".into()));
+    for line in ["redis get bytes", "kv get bytes --keyspace redis"] {
+        assert_eq!(piped(&cluster, line, b""), (0, b"\xff\0\n".into()), "{line}");
+    }
     assert_eq!(piped(&cluster, "redis", b"multi\nincr 'a b'\n\nexec\n"), (0, b"OK\nQUEUED\n1\n".into()));
 
     // None of these may add or delete a key.

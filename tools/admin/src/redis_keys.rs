@@ -1,7 +1,7 @@
 //! Reads and writes Redis data over HTTP, for `quorate kv`. Several keys are not read at one moment.
 
 use crate::api::{Api, ApiRequest};
-use crate::survey::keyspaces;
+use crate::survey::first_status;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::Method;
@@ -36,6 +36,18 @@ pub struct Entry {
     pub ttl_ms: Option<u64>,
 }
 
+impl Entry {
+    /// The bytes of a string, or else the value as JSON.
+    #[must_use]
+    pub fn value_bytes(&self) -> Vec<u8> {
+        let encoded = self.value["base64"].as_str().filter(|_| self.kind == "string");
+        let bytes = encoded.and_then(|encoded| STANDARD.decode(encoded).ok());
+        bytes.unwrap_or_else(|| {
+            self.value.as_str().map_or_else(|| self.value.to_string(), str::to_owned).into()
+        })
+    }
+}
+
 impl RedisKeys {
     /// The keyspace of `connection`, or the only one that its user sees. `None` unless it has Redis data.
     ///
@@ -45,13 +57,18 @@ impl RedisKeys {
         connection: &ConnectionArgs,
         database: Option<u16>,
     ) -> Result<Option<RedisKeys>, Failure> {
-        let mut all = keyspaces(connection).await?;
+        let (position, status) = first_status(connection).await?;
+        let mut all = status.keyspaces;
         all.retain(|keyspace| connection.keyspace.as_ref().is_none_or(|name| *name == keyspace.name));
         let [keyspace] = &all[..] else { return Ok(None) };
         let query = database.map(|number| format!("?database={number}")).unwrap_or_default();
         let path = format!("/v1/keyspaces/{}/commands{query}", keyspace.name);
         let timeout = connection.timeout.unwrap_or(TIMEOUT);
-        let api = Api::new(connection)?;
+
+        // A write is not repeated, so it must not go to a node that has just failed to respond.
+        let mut endpoints = connection.endpoints();
+        endpoints.rotate_left(position);
+        let api = Api::at(connection, endpoints)?;
         Ok((keyspace.declaration.data == Data::Redis).then_some(RedisKeys { api, path, timeout }))
     }
 

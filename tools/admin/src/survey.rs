@@ -229,10 +229,18 @@ async fn discover(connection: &ConnectionArgs) -> Vec<Endpoint> {
 /// # Errors
 /// If none responds, or if the servers are etcd.
 pub(crate) async fn keyspaces(connection: &ConnectionArgs) -> Result<Vec<KeyspaceStatus>, Failure> {
+    Ok(first_status(connection).await?.1.keyspaces)
+}
+
+/// The status of the first endpoint that responds, with its position.
+///
+/// # Errors
+/// As [`keyspaces`].
+pub(crate) async fn first_status(connection: &ConnectionArgs) -> Result<(usize, NodeStatus), Failure> {
     let mut failure = String::new();
-    for endpoint in connection.endpoints() {
-        match page::<NodeStatus>(connection, &endpoint, "/v1/status").await {
-            Ok(status) => return Ok(status.keyspaces),
+    for (position, endpoint) in connection.endpoints().iter().enumerate() {
+        match page::<NodeStatus>(connection, endpoint, "/v1/status").await {
+            Ok(status) => return Ok((position, status)),
             Err(error) if is_refused_login(&error) => return Err(Failure::new(error)),
             Err(error) => failure = format!("{endpoint}: {error}"),
         }

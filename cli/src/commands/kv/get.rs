@@ -142,10 +142,8 @@ impl Args {
         } else if self.keys_only {
             entries.iter().for_each(|entry| println!("{}", plain(&entry.key)));
         } else if self.keys.single().is_some() && !self.long {
-            println!(
-                "{}",
-                plain(&entries.first().ok_or_else(|| Failure::NoSuchKey(start.to_owned()))?.value)
-            );
+            let entry = entries.first().ok_or_else(|| Failure::NoSuchKey(start.to_owned()))?;
+            io::stdout().lock().write_all(&[&entry.value_bytes()[..], b"\n"].concat())?;
         } else {
             for entry in &entries {
                 let ttl = entry.ttl_ms.map(|ms| format!(", expires in {ms} ms")).unwrap_or_default();
