@@ -472,7 +472,12 @@ fn endpoints(members: &[Member]) -> Vec<&str> {
 }
 
 /// Reserves `port`, or else the next free port from `default` on, and the next free ones after it.
-fn reserve(flag: &str, port: Option<u16>, default: u16, count: usize) -> Result<Vec<ReservedPort>, Failure> {
+pub(crate) fn reserve(
+    flag: &str,
+    port: Option<u16>,
+    default: u16,
+    count: usize,
+) -> Result<Vec<ReservedPort>, Failure> {
     let first = port.unwrap_or(default);
     let mut next = first;
     let mut ports = Vec::new();
