@@ -42,6 +42,12 @@ pub fn summary(scenario: &Scenario, outcome: &Outcome) -> String {
         counts.lost_messages,
         counted(counts.messages, "message")
     ));
+    // The timeline has no line for a failing disk, and leaves out its middle.
+    if !counts.faults.is_empty() {
+        let kinds: Vec<String> =
+            counts.faults.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+        lines.push(format!("  The faults: {}.", kinds.join(", ")));
+    }
     lines.push(format!(
         "  Clients sent {}: {} succeeded, {} had no effect, and {} had an unknown outcome.",
         counted(counts.done + counts.failed + counts.unknown, "request"),
