@@ -259,6 +259,10 @@ pub enum StepProblem {
          text, write \"=={0}\""
     )]
     Comparison(String),
+    #[error(
+        "a list matches if one of its values does, so `!=` cannot be in one: list the values in `unless`"
+    )]
+    NegationInList,
     #[error("`timeout_ms` must be from 1 to {TIMEOUT_MAX_MS}")]
     Timeout,
     #[error(
@@ -268,7 +272,7 @@ pub enum StepProblem {
     Attempts,
     #[error(
         "a step with kind = \"on-failure\" comes last, after other steps. It has no `undo`, `refusals`, condition, signal or \
-         limit, and its placeholders are the input, {{saga.id}} and {{saga.reason}}"
+         limit, and its placeholders are the input, {{saga.id}} and, except in headers, {{saga.reason}}"
     )]
     OnFailure,
     #[error(
@@ -518,7 +522,11 @@ impl Definition {
         // No other step is certain to have a result.
         let is_reason = |path: &str| path == template::SAGA_REASON && self.is_saga_id(template::SAGA_ID);
         let known = |path: &str| template::root_of(path) == INPUT || self.is_saga_id(path) || is_reason(path);
+        // A reason can have characters that a header cannot.
+        let is_in_header =
+            |value: &String| template::paths(value).is_ok_and(|paths| paths.into_iter().any(is_reason));
         match step.check_placeholders(known) {
+            _ if step.headers.values().any(is_in_header) => Err(StepProblem::OnFailure),
             Err(StepProblem::UnknownPlaceholder(_)) => Err(StepProblem::OnFailure),
             checked => checked,
         }
@@ -611,6 +619,8 @@ mod tests {
         check(&[("a", "kind = \"pivot\"\nrefusals = [\"402\"]")], None);
         let on_failure = "kind = 'on-failure'\nbody = ['{saga.reason}', '{input.x}']";
         check(&[("a", "kind = 'pivot'"), ("b", on_failure)], None);
+        let in_header = "kind = 'on-failure'\nheaders = { why = '{saga.reason}' }";
+        check(&[("a", undo), ("b", in_header)], Some(StepProblem::OnFailure));
         check(&[("a", undo), ("b", on_failure), ("c", undo)], Some(StepProblem::OnFailure));
         check(&[("a", undo), ("b", "kind = 'on-failure'\nbody = '{a.id}'")], Some(StepProblem::OnFailure));
         check(&[("a", &format!("{undo}\nattempts_max = 3"))], None);
@@ -702,6 +712,7 @@ mod tests {
             "kind = 'pivot'\nwhen = { input.n = ['>1', '=>2'] }",
             Some(StepProblem::Comparison("=>2".to_owned())),
         );
+        check("kind = 'pivot'\nwhen = { input.n = ['!=DE', '!=AT'] }", Some(StepProblem::NegationInList));
         for pattern in ["a.id = []", "a = {}", "a.id = [[1]]", "'{a.id}' = 1"] {
             check(&format!("kind = 'pivot'\nwhen = {{ {pattern} }}"), Some(StepProblem::Condition));
         }

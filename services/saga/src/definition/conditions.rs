@@ -100,6 +100,12 @@ impl Step {
             if let Some(wrong) = comparisons.find(|text| Comparison::parse(text).is_none()) {
                 return Err(StepProblem::Comparison(wrong.to_owned()));
             }
+
+            let is_negation =
+                |value: &Value| value.as_str().is_some_and(|text| text.trim_start().starts_with("!="));
+            if values.len() > 1 && values.iter().any(is_negation) {
+                return Err(StepProblem::NegationInList);
+            }
             check_paths(&[path], &known)?;
         }
         Ok(())
