@@ -488,6 +488,7 @@ impl Driver {
             .spawn(async move { Event::Retention(time, record_store.lease(time + RETENTION_SLACK).await) });
     }
 
+    /// Must follow a census at once. Otherwise, a saga that was taken from the store meanwhile would count twice.
     fn count(&mut self) {
         let late = self.coordinator.count_late(self.clock.now()) + self.search.late();
         let (driven, unlisted) = self.coordinator.counts();
@@ -510,7 +511,6 @@ impl Driver {
             && replies.is_empty();
         self.idle_rounds = if is_idle { self.idle_rounds + 1 } else { 0 };
         self.share_replies(replies);
-        self.count();
         if self.retention_due <= Instant::now() || self.ended >= LEASE_KEYS_MAX {
             self.ended = 0;
             self.retention_due = Instant::now() + RETENTION_RENEWAL;
