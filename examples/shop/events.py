@@ -16,6 +16,7 @@ cluster = quorate.Client.from_env()
 def publish(kind, order_id, payload, event_id=None):
     """Adds an event in the form that `quorate service relay` gives it. An event can arrive twice, so this can repeat."""
     fields = {"id": event_id or str(uuid.uuid4()), "aggregatetype": "order", "aggregateid": order_id, "type": kind}
+    # A consumer that is further behind than this length reports how many events it has lost.
     command = ["XADD", STREAM, "MAXLEN", "~", STREAM_LEN_MAX, "*", *sum(fields.items(), ()), "payload", quorate.dumps(payload)]
     cluster.request("POST", "/v1/keyspaces/redis/commands", command, is_repeatable=True)
 

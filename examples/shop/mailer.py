@@ -17,7 +17,7 @@ def on_ended(order_id, order):
         # An event can arrive twice.
         is_new = sql("INSERT INTO mail VALUES (?, ?) ON CONFLICT DO NOTHING", order_id, text).rowcount
     if is_new:
-        print("mail:", text, flush=True)
+        print(f"mail: {text}\n", end="", flush=True)
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ import socket
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 HERE = Path(__file__).absolute().parent
@@ -30,7 +31,7 @@ def parse_arguments():
     add("--database", metavar="URL", default="", help="a PostgreSQL server, instead of files of SQLite")
     add("--dir", type=Path, default="shop-data", help="for those files, and the process ids (default: shop-data)")
     add("--port", type=int, default=8084, help="the port of the page (default: 8084)")
-    add("--redis", metavar="URL", default="redis://127.0.0.1:6379", help="the Redis ports of the cluster")
+    add("--retarget", action="store_true", help="with PostgreSQL: the cluster has other addresses than at the last start")
     add("--wait", metavar="SECONDS", type=float, default=10, help="how long `audit` waits for orders under way")
     return parser.parse_args()
 
@@ -39,6 +40,20 @@ def find_quorate():
     built = [REPOSITORY / "target" / profile / "quorate" for profile in ("release", "debug")]
     program = shutil.which("quorate") or next((str(path) for path in built if path.exists()), None)
     return program or sys.exit("The program `quorate` is not on the PATH, and not built: run `cargo build`.")
+
+
+def find_nodes():
+    """The client ports and the Redis ports of the nodes that respond. Any of them can serve the shop."""
+    import quorate
+    from events import cluster
+
+    endpoints, redis = [], []
+    for member in cluster.request("GET", "/v1/status")["members"]:
+        endpoint = member["client_urls"][0].removeprefix("http://")
+        with suppress(quorate.QuorateError), quorate.Client(endpoint, retry_for=1) as node:
+            redis.append(node.request("GET", "/v1/status")["redis_address"])
+            endpoints.append(endpoint)
+    return ",".join(endpoints), f"redis://{','.join(redis)}"
 
 
 def configure(urls, style):
@@ -60,7 +75,7 @@ def configure(urls, style):
     put("/v1/leaderboards/bestsellers", {"merge": "sum"})
 
 
-def event_commands(urls, arguments):
+def event_commands(urls, endpoints, redis, arguments):
     """The relay moves events from the outbox into the stream, and a consumer for each receiver reads them."""
     import database
     import events
@@ -68,16 +83,15 @@ def event_commands(urls, arguments):
     quorate = find_quorate()
     receivers = {name: f"{url}/events" for name, url in urls.items()}
     if arguments.style == "choreography":
-        endpoints = os.environ.get("QUORATE_ENDPOINTS", "127.0.0.1:2379")
         receivers["monitor"] = f"http://{endpoints}/v1/sagas/choreographies/order"
 
-    consume = [quorate, "service", "consume", arguments.redis, "--to", arguments.redis, "--stream", events.STREAM]
+    consume = [quorate, "service", "consume", redis, "--to", redis, "--stream", events.STREAM]
     commands = {f"{name}-consumer": [*consume, "--name", f"shop-{name}", "--post", url] for name, url in receivers.items()}
     if database.SERVER:
-        target = f"{arguments.redis}?max-len={events.STREAM_LEN_MAX}"
+        target = f"{redis}?max-len={events.STREAM_LEN_MAX}"
         commands["relay"] = [quorate, "service", "relay", database.url_of("orders"), "--to", target, "--stream", events.STREAM]
-        # The cluster may have moved since the last start.
-        subprocess.run([*commands["relay"], "--setup", "--retarget"], check=True, stdout=subprocess.DEVNULL)
+        if subprocess.run([*commands["relay"], "--setup", "--retarget" if arguments.retarget else "--until-empty"]).returncode:
+            sys.exit("The relay cannot start. If the cluster has moved, start the shop once with --retarget.")
     return commands
 
 
@@ -109,13 +123,18 @@ def start(arguments):
     try:
         sockets = {name: socket.create_server(("127.0.0.1", arguments.port if name == "orders" else 0)) for name in SERVICES}
     except OSError as error:
-        sys.exit(f"Cannot use the port {arguments.port}: {error.strerror}. Choose another one with --port.")
+        earlier = f"If a shop was killed, stop the processes in {arguments.dir}/*.pid"
+        sys.exit(f"Cannot use the port {arguments.port}: {error.strerror}. {earlier}. Otherwise, use --port.")
     urls = {name: f"http://127.0.0.1:{listener.getsockname()[1]}" for name, listener in sockets.items()}
+
+    endpoints, redis = find_nodes()
+    os.environ["QUORATE_ENDPOINTS"] = endpoints
 
     configure(urls, arguments.style)
     for name in SERVICES:
         importlib.import_module(name).set_up()
-    commands = {name: [sys.executable, HERE / f"{name}.py"] for name in SERVICES} | event_commands(urls, arguments)
+    commands = {name: [sys.executable, HERE / f"{name}.py"] for name in SERVICES}
+    commands |= event_commands(urls, endpoints, redis, arguments)
 
     print(f"The shop is ready at {urls['orders']}/. Ctrl-C stops it.", flush=True)
     for stop in signal.SIGTERM, signal.SIGHUP:
@@ -147,7 +166,8 @@ def main():
         elif not books.audit(arguments.wait):
             sys.exit(1)
     except quorate.QuorateError as error:
-        sys.exit(f"{error}\nThe shop needs a cluster: start `quorate up`, or set QUORATE_ENDPOINTS and --redis.")
+        advice = "\nThe shop needs a cluster: start `quorate up`, or set QUORATE_ENDPOINTS."
+        sys.exit(f"{error}{advice if error.status == 0 else ''}")
     except ModuleNotFoundError as error:
         sys.exit(f"{error}. PostgreSQL needs `pip install 'psycopg[binary]'`.")
 

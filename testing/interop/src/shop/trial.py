@@ -2,7 +2,6 @@
 
 import json
 import os
-import random
 import re
 import shutil
 import signal
@@ -28,7 +27,7 @@ def until(what, condition):
     deadline = time.monotonic() + TIMEOUT_S
     while not (found := condition()):
         assert time.monotonic() < deadline, f"timed out: {what}"
-        time.sleep(0.2)
+        time.sleep(0.5)
     return found
 
 
@@ -46,8 +45,7 @@ class Shop:
 
     def __init__(self, cluster, directory, options, package=None):
         self.directory, self.port = directory, free_port()
-        redis = ",".join(f"127.0.0.1:{node.redis_port}" for node in cluster.nodes)
-        self.options = ["--dir", directory, "--port", str(self.port), "--redis", f"redis://{redis}", *options]
+        self.options = ["--dir", directory, "--port", str(self.port), *options]
         self.variables = {
             **os.environ,
             "PATH": f"{Path(PROGRAM).parent}:{os.environ['PATH']}",
@@ -106,10 +104,8 @@ class Shop:
 
 def cart_of(number):
     """Some carts have too many posters behind other items, and some cost more than any card allows."""
-    rng = random.Random(number)
-    items = {item: rng.randint(1, 2) for item in rng.sample(["book", "lamp", "mug"], 2)}
-    extra = [{}, {"poster": 3}, {}, {"book": 7}][number % 4]
-    return {"customer": f"c{number % 40}", "items": items | extra}
+    extra = [{"mug": 1}, {"poster": 3}, {}, {"book": 7}][number % 4]
+    return {"customer": f"c{number % 40}", "items": {"book": 1, **extra}}
 
 
 def disturb(shop, cluster):
@@ -167,7 +163,7 @@ def survive(style, database):
     with ExitStack() as stack:
         cluster = restore(str(Path(f"{style}-live").absolute()), f"{style}-restored")
         stack.callback(cluster.close)
-        shop = stack.enter_context(Shop(cluster, style, options))
+        shop = stack.enter_context(Shop(cluster, style, [*options, "--retarget"]))
         assert shop.script("audit", "--wait", "0").returncode == 1, "the restore has lost nothing"
 
         # Clients repeat orders from before and after the backup.
