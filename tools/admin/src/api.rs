@@ -179,10 +179,6 @@ impl Api {
         decoded(&self.exchange(call).await?)
     }
 
-    pub(crate) fn endpoints(&self) -> &[String] {
-        &self.endpoints
-    }
-
     /// The endpoint that has responded last.
     pub(crate) fn endpoint(&self) -> &String {
         &self.endpoints[self.first.load(Ordering::Relaxed)]

@@ -50,7 +50,7 @@ enum Command {
     /// Apply, list, show and delete the definitions of sagas
     #[command(subcommand)]
     Definition(Definitions),
-    /// Set, list and delete the URLs of the services that definitions name
+    /// Apply, list and delete the URLs of the services that definitions name
     #[command(subcommand)]
     Service(services::Command),
     /// Start a saga
@@ -266,15 +266,7 @@ impl Args {
                 self.start(api, definition, input, id.as_deref(), *wait).await
             }
             Command::List { limit, filter } => self.list(api, *limit, filter).await,
-            Command::Count { filter } => {
-                let summary = many::count(api, &filter.query()).await?;
-                if self.json {
-                    print_json(&summary)?;
-                } else {
-                    print::summary(&summary);
-                }
-                Ok(())
-            }
+            Command::Count { filter } => self.count(api, filter).await,
             Command::Show { id } => self.show(&api.get(&path_of(id)).await?),
             Command::Cancel { target, reason } => {
                 self.operate(api, target, "cancel", [("reason", reason.as_str().into())].into()).await
@@ -350,6 +342,15 @@ impl Args {
             let versions = Some(print::versions(&deleted[field])).filter(|versions| !versions.is_empty());
             versions.into_iter().for_each(|versions| println!("{name} version {versions}: {what}"));
         }
+        Ok(())
+    }
+
+    async fn count(&self, api: &Sagas, filter: &Filter) -> Result<(), Failure> {
+        let summary = many::count(api, &filter.query()).await?;
+        if self.json {
+            return Ok(print_json(&summary)?);
+        }
+        print::summary(&summary);
         Ok(())
     }
 

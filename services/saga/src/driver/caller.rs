@@ -47,7 +47,7 @@ impl Caller {
         let hosts = hosts_of(&url).ok_or("the URL has no valid host")?;
         if let Some((host, port)) = hosts.iter().find(|host| !self.is_allowed(**host)) {
             let advice =
-                "with access control, run `quorate saga service set NAME URL`; or add it to --saga-hosts";
+                "with access control, run `quorate saga service apply NAME URL`; or add it to --saga-hosts";
             return Err(format!("this node may not call {host}:{port}: {advice}"));
         }
 

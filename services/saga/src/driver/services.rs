@@ -145,7 +145,7 @@ impl Services {
 
         let name = named.name;
         resolved.map_err(|problem| {
-            format!("the service {name} {problem}: run `quorate saga service set {name} URL`")
+            format!("the service {name} {problem}: run `quorate saga service apply {name} URL`")
         })
     }
 
@@ -181,6 +181,6 @@ mod tests {
         assert!(staging.resolve("service://pay/a").is_err() && !staging.has_host(("pay", 443)));
 
         own.delete("pay").await.unwrap();
-        assert!(own.resolve("service://pay/a").unwrap_err().contains("saga service set pay"));
+        assert!(own.resolve("service://pay/a").unwrap_err().contains("saga service apply pay"));
     }
 }

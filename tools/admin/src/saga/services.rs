@@ -16,9 +16,9 @@ pub(super) enum Command {
     ///
     /// Running sagas use it within a second. With access control, this also allows sagas to call its host.
     #[command(after_help = "Examples:
-  quorate saga service set payment https://payments:8443
-  quorate saga service set events kafka://broker-1:9092,broker-2:9092")]
-    Set {
+  quorate saga service apply payment https://payments:8443
+  quorate saga service apply events kafka://broker-1:9092,broker-2:9092")]
+    Apply {
         /// The name in definitions
         name: String,
         /// The URL of an HTTP service, of Kafka or of Redis
@@ -43,7 +43,7 @@ impl Command {
             api.send::<Value>(method, &format!("{PATH}/{}", escaped(name)), &body, Duration::ZERO).await
         };
         let response = match self {
-            Command::Set { name, url } => {
+            Command::Apply { name, url } => {
                 change(Method::PUT, name, json!({ "url": url }).to_string()).await?
             }
             Command::List => api.get(PATH).await?,
@@ -55,7 +55,7 @@ impl Command {
 
         match self {
             _ if is_json => print_json(&response)?,
-            Command::Set { name, url } => println!("service://{name} is {url}"),
+            Command::Apply { name, url } => println!("service://{name} is {url}"),
             Command::List => print_list(&response),
             Command::Delete { name, .. } => println!("service://{name} has no URL now"),
         }
