@@ -40,7 +40,7 @@ pub(crate) struct Args {
     /// Continue despite gaps and lost objects. Such a keyspace gets its last intact moment, or starts empty
     #[arg(long)]
     allow_incomplete: bool,
-    /// Restore the leases of clients and their keys, too. Locks that were released since then get their old holders back
+    /// Restore all leases and their keys, too. Locks that were released since then get their old holders back
     #[arg(long)]
     keep_leases: bool,
     /// The cluster to restore, if copies of one have written to this path. The error lists them
