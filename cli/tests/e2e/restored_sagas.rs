@@ -77,7 +77,7 @@ fn a_restore_ends_locks_and_keeps_idempotency_keys_and_ended_sagas() {
     new.start_all();
 
     assert_eq!(new.run("kv get --prefix job/"), "");
-    assert!(new.run("saga start approval {} --id a1").contains("completed"));
+    assert!(new.run("saga start approval {} --id a1 --wait 1s").contains("completed"));
     assert_eq!(pay(&new)["state"], "done");
     assert_eq!(count(&new)["result"], 1);
 }
