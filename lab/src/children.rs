@@ -113,6 +113,33 @@ pub(crate) fn reserve_port() -> Result<ReservedPort, Failure> {
     ReservedPort::any().map_err(|error| Failure::new(format!("no port is free: {error}")))
 }
 
+/// Reserves `port`, or else the next free port from `default` on, and the next free ones after it.
+pub(crate) fn reserve(
+    flag: &str,
+    port: Option<u16>,
+    default: u16,
+    count: usize,
+) -> Result<Vec<ReservedPort>, Failure> {
+    let first = port.unwrap_or(default);
+    let mut next = first;
+    let mut ports = Vec::new();
+    for _ in 0..count {
+        let reserved = ReservedPort::at_or_after(next).map_err(|error| {
+            Failure::new(format!("no free port from {next} on: {error}; choose another one with {flag}"))
+        })?;
+        next = port_of(&reserved).saturating_add(1);
+        ports.push(reserved);
+    }
+    if port.is_some_and(|port| port != port_of(&ports[0])) {
+        return Err(Failure::new(format!("port {first} is in use; choose another one with {flag}")));
+    }
+    Ok(ports)
+}
+
+pub(crate) fn port_of(reserved: &ReservedPort) -> u16 {
+    reserved.address().port()
+}
+
 /// What a signal does to a child.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Signal {

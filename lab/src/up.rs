@@ -1,6 +1,6 @@
 //! `quorate up`: runs a whole cluster in one process, to try it out and for development.
 
-use crate::children::{Children, ChildrenConfig, PID_FILE, reserve_port};
+use crate::children::{Children, ChildrenConfig, PID_FILE, port_of, reserve, reserve_port};
 use crate::interactive;
 use crate::local_cluster::{self, Published};
 use crate::node_log::LOG_DIR;
@@ -469,33 +469,6 @@ impl Args {
 fn endpoints(members: &[Member]) -> Vec<&str> {
     let urls = members.iter().flat_map(|member| &member.client_urls);
     urls.map(|url| url.trim_start_matches("http://")).collect()
-}
-
-/// Reserves `port`, or else the next free port from `default` on, and the next free ones after it.
-pub(crate) fn reserve(
-    flag: &str,
-    port: Option<u16>,
-    default: u16,
-    count: usize,
-) -> Result<Vec<ReservedPort>, Failure> {
-    let first = port.unwrap_or(default);
-    let mut next = first;
-    let mut ports = Vec::new();
-    for _ in 0..count {
-        let reserved = ReservedPort::at_or_after(next).map_err(|error| {
-            Failure::new(format!("no free port from {next} on: {error}; choose another one with {flag}"))
-        })?;
-        next = port_of(&reserved).saturating_add(1);
-        ports.push(reserved);
-    }
-    if port.is_some_and(|port| port != port_of(&ports[0])) {
-        return Err(Failure::new(format!("port {first} is in use; choose another one with {flag}")));
-    }
-    Ok(ports)
-}
-
-fn port_of(reserved: &ReservedPort) -> u16 {
-    reserved.address().port()
 }
 
 fn redis_address(port: u16) -> String {

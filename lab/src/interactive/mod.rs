@@ -10,7 +10,7 @@ mod recording;
 mod screen;
 mod shop;
 
-use crate::children::{Children, ChildrenConfig, Signal, Signals};
+use crate::children::{Children, ChildrenConfig, Signal, Signals, reserve};
 use crate::levels::clients::{self, Connection, SharedState};
 use crate::levels::keyspaces::{DECLARATIONS, KEYSPACES};
 use crate::levels::{REGIONS, verdict};
@@ -101,7 +101,7 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     config.redis_followers = Followers::default();
     let network = RegionNetwork::start(ROUND_TRIP, &REGIONS, &mut config.members).await?;
     config.listen_peer = config.members.iter().filter_map(|member| network.node_address(member)).collect();
-    let listener = crate::up::reserve("--port", port, PORT, 1)?.remove(0).listen()?;
+    let listener = reserve("--port", port, PORT, 1)?.remove(0).listen()?;
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
     let listener = tokio::net::TcpListener::from_std(listener)?;

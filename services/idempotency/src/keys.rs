@@ -157,7 +157,7 @@ impl Keys {
         Keys { prefix, ..self }
     }
 
-    /// What the keys of all records in a scope start with, and no others. A permission for it is enough to use the scope.
+    /// What the keys of all records in a scope start with, and no others. Its user needs a permission for it.
     #[must_use]
     pub fn prefix_of(&self, scope: &str) -> String {
         record_key(self.prefix, scope, "")

@@ -12,17 +12,6 @@ use quorate_redis_client::RedisLink;
 use quorate_resp::Reply;
 use std::io;
 
-/// The URL of a Redis server without its option `max-len`, and the value of this option.
-pub(crate) fn split_cap(url: &str) -> Result<(&str, Option<u64>), &'static str> {
-    let Some((server, query)) = url.split_once('?') else { return Ok((url, None)) };
-    match query.strip_prefix("max-len=").map(str::parse) {
-        Some(Ok(max_len @ 1..)) => Ok((server, Some(max_len))),
-        _ => {
-            Err("the only option in the URL of a Redis server is max-len=NUMBER, with a number of at least 1")
-        }
-    }
-}
-
 /// How many more entries a stream takes.
 pub(crate) struct Room {
     free: u64,
@@ -125,18 +114,4 @@ fn number(reply: &Reply) -> u64 {
 
 fn id_in(reply: Option<&Reply>) -> Option<EntryId> {
     entry_id(&text(reply?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::split_cap;
-
-    #[test]
-    fn a_url_can_have_a_cap() {
-        assert_eq!(split_cap("redis://a/1"), Ok(("redis://a/1", None)));
-        assert_eq!(split_cap("redis://a/1?max-len=5"), Ok(("redis://a/1", Some(5))));
-        for query in ["max-len=0", "max-len=", "max-len=5&x", "maxlen=5"] {
-            assert!(split_cap(&format!("redis://a?{query}")).is_err(), "{query}");
-        }
-    }
 }

@@ -403,7 +403,8 @@ impl Schedule {
 
         // A lane with published events stays until they are removed. It is parked after its next failure.
         if self.is_reread && is_crowded && lane.unremoved == 0 {
-            let (seq, history) = (lane.events[0].seq, lane.history);
+            let seq = lane.events[0].seq;
+            let history = lane.history;
             self.lanes.remove(&aggregate);
             self.held -= 1;
             self.to_park.push(Parked { aggregate: Arc::unwrap_or_clone(aggregate), seq, due, history });

@@ -45,6 +45,17 @@ pub(crate) fn user_and_password(login: &str) -> (String, String) {
     (decoded(user), decoded(password))
 }
 
+/// The URL of a Redis server without its option `max-len`, and the value of this option.
+pub(crate) fn split_cap(url: &str) -> Result<(&str, Option<u64>), &'static str> {
+    let Some((server, query)) = url.split_once('?') else { return Ok((url, None)) };
+    match query.strip_prefix("max-len=").map(str::parse) {
+        Some(Ok(max_len @ 1..)) => Ok((server, Some(max_len))),
+        _ => {
+            Err("the only option in the URL of a Redis server is max-len=NUMBER, with a number of at least 1")
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::ServerUrl;
@@ -62,5 +73,14 @@ mod tests {
         check("redis://:6379", Err("the URL has no host"));
         check("redis://a:70000", Err("a port must be a number up to 65535"));
         check("a:1", Err("this is not a URL"));
+    }
+
+    #[test]
+    fn a_url_can_have_a_cap() {
+        assert_eq!(super::split_cap("redis://a/1"), Ok(("redis://a/1", None)));
+        assert_eq!(super::split_cap("redis://a/1?max-len=5"), Ok(("redis://a/1", Some(5))));
+        for query in ["max-len=0", "max-len=", "max-len=5&x", "maxlen=5"] {
+            assert!(super::split_cap(&format!("redis://a?{query}")).is_err(), "{query}");
+        }
     }
 }

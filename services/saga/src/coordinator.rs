@@ -10,8 +10,6 @@ mod focus;
 mod live;
 mod memory;
 mod messages;
-#[cfg(test)]
-mod overload;
 mod saves;
 mod services;
 mod siblings;
@@ -344,7 +342,7 @@ impl Coordinator {
         live
     }
 
-    /// Takes a saga, unless it is unknown how to continue it, or there is no memory for it. Then the index still lists it.
+    /// Takes a saga, unless it is unknown how to continue it, or memory is short. Then the index still lists it.
     fn on_orphan(&mut self, now: Time, saga: Saga, revision: i64, out: &mut Vec<Effect>) {
         let Some(definition) = self.definitions.of(&saga) else { return };
         if saga.has_ended() || self.sagas.contains_key(&saga.id) {

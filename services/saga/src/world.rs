@@ -603,7 +603,7 @@ fn every_injected_bug_is_found() {
     assert_eq!(missed(&special[..1], 10 * SEEDS, |seed| simulate(OUTAGES + seed)), []);
     assert_eq!(missed(&special[1..], 10 * SEEDS, |seed| simulate(LIMITED + seed)), []);
 
-    // That bug only delays sagas. The tests in `coordinator/overload.rs` find it.
+    // That bug only delays sagas. The tests in `coordinator/tests/overload.rs` find it.
     let mut others = bugs::ALL.to_vec();
     others.retain(|bug| *bug != bugs::RETRY_IS_FIRST_ATTEMPT && !special.contains(bug));
     assert_eq!(missed(&others, 10 * SEEDS, simulate), []);

@@ -87,13 +87,7 @@ pub fn diagnose(
     metrics: &Metrics,
     window: Option<&Range<f64>>,
 ) -> Result<Diagnosis, Unknown> {
-    let sort = |all: &mut [Span]| all.sort_unstable_by_key(|span| (span.trace, span.start_ns, span.id));
-    sort(&mut spans.all);
-    let callers = parents(&spans.all);
-    if clocks::correct(&mut spans.all, &callers) {
-        sort(&mut spans.all);
-    }
-    drop(callers);
+    sort_and_correct(&mut spans.all);
     let spans = &*spans;
     let start = spans.all.iter().map(|span| span.start_ns).min().ok_or(Unknown::NoSpans)?;
     let parents = parents(&spans.all);
@@ -154,6 +148,17 @@ pub fn diagnose(
         amplifications: amplifications(spans, &parents, &window),
         order,
     })
+}
+
+/// Sorts the spans by trace and time, with corrected clocks.
+fn sort_and_correct(spans: &mut [Span]) {
+    let sort = |all: &mut [Span]| all.sort_unstable_by_key(|span| (span.trace, span.start_ns, span.id));
+    sort(spans);
+
+    let callers = parents(spans);
+    if clocks::correct(spans, &callers) {
+        sort(spans);
+    }
 }
 
 /// The position of each span's parent. The spans are sorted by trace.

@@ -1,6 +1,6 @@
 //! Reads metrics: the text format of Prometheus, OpenMetrics, and the JSON of Prometheus's query API.
 
-use crate::resources::{is_irrelevant, metric_names};
+use crate::resources::{Labels, is_irrelevant, metric_names};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
@@ -12,7 +12,6 @@ const LABEL_LEN_BYTES: usize = 150;
 /// OpenMetrics has seconds, and Prometheus milliseconds. As seconds, this is the year 5138, as milliseconds 1973.
 const SECONDS_MAX: f64 = 1e11;
 
-pub(crate) type Labels = BTreeMap<String, String>;
 /// Values by their time, in milliseconds since 1970.
 pub(crate) type Series = BTreeMap<u64, f64>;
 

@@ -1,9 +1,11 @@
 //! The metrics that show whether a resource is saturated, under the names that the usual exporters give them.
 
-use crate::metrics::Labels;
 use Measure::{Busy, Free, Growth, Idle, Share, TimeSpent};
 use ResourceKind::{Cpu, Gc, Memory, Pool, Queue};
 use serde::Serialize;
+use std::collections::BTreeMap;
+
+pub(crate) type Labels = BTreeMap<String, String>;
 
 /// What can be saturated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]

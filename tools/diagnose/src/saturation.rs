@@ -5,7 +5,8 @@
 //! **Invariant.** A resource that was also saturated in healthy times is no evidence. The order of two events is stated
 //! only if a sample lies between them.
 
-use crate::metrics::{Labels, Metrics, Series};
+use crate::metrics::{Metrics, Series};
+use crate::resources::Labels;
 use crate::resources::{FULL, Measure, RESOURCES, ResourceKind, is_counter};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,9 +2,10 @@
 //! those of one aggregate are appended together or not at all.
 
 use super::{TargetId, named};
-use crate::cap::{Room, split_cap};
+use crate::cap::Room;
 use crate::redis::{RedisServer, is_rejection};
 use crate::schedule::{Event, Outcome};
+use crate::server_url::split_cap;
 use quorate_redis_client::RedisLink;
 use quorate_resp::Reply;
 use quorate_tls::TlsOptions;

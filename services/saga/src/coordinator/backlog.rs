@@ -4,7 +4,7 @@
 //! to learn that the breaker is still open. **Idea.** A blocked call closes its queue until the breaker allows a probe.
 //! Then the node takes a few sagas, and more only once that call has worked again.
 //!
-//! **Invariant.** The sagas in memory are limited for each queue, and not in sum. So no queue takes the room of another.
+//! **Invariant.** The sagas in memory are limited for each queue, and not in sum. So none takes the room of another.
 
 use quorate_types::Time;
 use std::collections::BTreeMap;

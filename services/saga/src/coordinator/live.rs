@@ -3,7 +3,6 @@
 use super::messages::check_input;
 use super::siblings::Siblings;
 use super::versions::StoredDefinition;
-use super::waits::UNIX_MAX_MS;
 use super::{Effect, Order, Refusal, ServiceCall};
 use crate::definition::{Definition, INPUT, Method, Step};
 use crate::index::{IndexEntry, changes};
@@ -24,6 +23,8 @@ use std::time::Duration;
 
 /// After this many consecutive failures of a call, the saga needs an operator.
 pub(super) const FAILURES_ALLOWED: u32 = 10;
+/// No record has a later time, unless somebody has stored it by hand.
+pub(super) const UNIX_MAX_MS: u64 = 1 << 43;
 const LOCK_LEN_MAX_BYTES: usize = 512;
 const RETRY: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(60) };
 /// If time alone will probably not help, thousands of sagas must not call their service all the time.

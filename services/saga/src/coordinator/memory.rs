@@ -1,7 +1,7 @@
 //! Limits the memory of the sagas that a node drives.
 //!
-//! Small sagas are limited by their number in each [queue](super::backlog). Each larger one is charged for its record and for the requests that it can
-//! have in flight, whenever a client changes it and when this node takes it over.
+//! Small sagas are limited by their number in each [queue](super::backlog). Each larger one is charged for its
+//! record and for the requests that it can have in flight, whenever a client changes it or this node takes it over.
 
 use super::Refusal;
 use super::live::ActiveSaga;

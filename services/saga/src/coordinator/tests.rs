@@ -1,5 +1,6 @@
 //! What operators do, and what happens if two nodes drive the same saga.
 
+mod overload;
 mod waits;
 
 use super::{Coordinator, Effect, Input, Order, Refusal, ServiceCall};

@@ -3,7 +3,7 @@
 //! **Invariant.** A saga leaves the memory of its driver only with a record that says so, and that the
 //! [index](crate::index) lists at its due time. The record has all that the next driver must know.
 
-use super::live::{ActiveSaga, FAILURES_ALLOWED, unix_ms};
+use super::live::{ActiveSaga, FAILURES_ALLOWED, UNIX_MAX_MS, unix_ms};
 use crate::definition::Kind;
 use crate::index::{call_queues, timer_queue};
 use crate::record::{Queued, Waiting};
@@ -14,8 +14,6 @@ use std::time::Duration;
 
 /// How often a step that waits without a time limit checks the clock.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
-/// No record has a later time, unless somebody has stored it by hand.
-pub(super) const UNIX_MAX_MS: u64 = 1 << 43;
 
 impl ActiveSaga {
     /// Until when the current step waits, if it does.

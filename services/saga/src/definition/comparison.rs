@@ -45,7 +45,7 @@ impl<'a> Comparison<'a> {
         Some(Comparison { holds_for, operand })
     }
 
-    /// `None` if the value is of another type. A text with a number counts as that number: amounts often are such texts.
+    /// `None` if the value is of another type. A text with a number counts as that number: many amounts are texts.
     pub(super) fn holds(&self, value: &Json) -> Option<bool> {
         let order = match (&self.operand, value) {
             (Operand::Number(operand), Json::Number(digits)) => Decimal::parse(digits)?.compare(operand),

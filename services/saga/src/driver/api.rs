@@ -95,19 +95,7 @@ async fn handle(sagas: &Sagas, route: &Route<Action>, request: &Request) -> Resu
             Ok(define(sagas, name, body).await)
         }
         Action::GetDefinition => get_definition(sagas, name, version(query).map_err(invalid)?).await,
-        Action::DeleteDefinition => {
-            permit(sagas, Right::Define, name)?;
-            let deleted =
-                sagas.delete(name, version(query).map_err(invalid)?).await.map_err(|error| failed(&error))?;
-            Ok(json_response(StatusCode::OK, &deleted))
-        }
-        Action::PutService | Action::ListServices | Action::DeleteService
-            if !sagas.caller.services.is_own =>
-        {
-            Err(invalid(
-                "the services of all keyspaces are set in the default keyspace, by an operator".to_owned(),
-            ))
-        }
+        Action::DeleteDefinition => delete_definition(sagas, name, query).await,
         Action::PutService => set_service(sagas, name, body).await,
         Action::ListServices => list_services(sagas).await,
         Action::DeleteService => delete_service(sagas, name).await,
@@ -229,6 +217,13 @@ async fn get_definition(sagas: &Sagas, name: &str, version: Option<u32>) -> Resu
     Ok(json_response(StatusCode::OK, &body))
 }
 
+async fn delete_definition(sagas: &Sagas, name: &str, query: &Query) -> Result<Response, Response> {
+    permit(sagas, Right::Define, name)?;
+    let deleted =
+        sagas.delete(name, version(query).map_err(invalid)?).await.map_err(|error| failed(&error))?;
+    Ok(json_response(StatusCode::OK, &deleted))
+}
+
 async fn define(sagas: &Sagas, name: &str, body: &[u8]) -> Response {
     let definition = match Definition::parse(&String::from_utf8_lossy(body)) {
         Ok(definition) => definition,
@@ -249,7 +244,15 @@ async fn define(sagas: &Sagas, name: &str, body: &[u8]) -> Response {
     }
 }
 
+/// Checks that the services are in the keyspace of the request. The permissions of another one do not apply to them.
+#[expect(clippy::result_large_err, reason = "the caller returns the response at once")]
+fn own_services(sagas: &Sagas) -> Result<(), Response> {
+    let text = "the services of all keyspaces are set in the default keyspace, by an operator";
+    if sagas.caller.services.is_own { Ok(()) } else { Err(invalid(text.to_owned())) }
+}
+
 async fn set_service(sagas: &Sagas, name: &str, body: &[u8]) -> Result<Response, Response> {
+    own_services(sagas)?;
     permit(sagas, Right::SetService, name)?;
     let ServiceBody { url } = fields(body, r#"a "url""#).map_err(invalid)?;
     check_service(name, &url).map_err(invalid)?;
@@ -260,12 +263,14 @@ async fn set_service(sagas: &Sagas, name: &str, body: &[u8]) -> Result<Response,
 
 /// The services that the client may read.
 async fn list_services(sagas: &Sagas) -> Result<Response, Response> {
+    own_services(sagas)?;
     let mut services = sagas.caller.services.list().await.map_err(|error| api::failed(&error))?;
     services.retain(|service| sagas.client.may(Right::ReadService, &service.name));
     Ok(json_response(StatusCode::OK, &ServiceList { services }))
 }
 
 async fn delete_service(sagas: &Sagas, name: &str) -> Result<Response, Response> {
+    own_services(sagas)?;
     permit(sagas, Right::SetService, name)?;
     sagas.caller.services.delete(name).await.map_err(|error| api::failed(&error))?;
     Ok(json_response(StatusCode::OK, &Named { name }))

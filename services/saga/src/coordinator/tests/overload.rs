@@ -407,7 +407,7 @@ fn a_backlog_behind_a_dead_service_delays_only_itself_and_costs_little() {
     world.run();
 
     assert!(world.by_definition["payment"].1 < Duration::from_millis(100), "{:?}", world.by_definition);
-    assert!(world.driven_max <= super::backlog::DRIVEN_MAX + 100, "{}", world.driven_max);
+    assert!(world.driven_max <= crate::coordinator::backlog::DRIVEN_MAX + 100, "{}", world.driven_max);
     // Five writes put a mail into its queue. The probes and the orders need the same for any number of mails.
     assert!(world.writes_while_down < 5 * mails as usize + 20_000, "{}", world.writes_while_down);
     assert!(world.by_definition["mail"].0.since(world.mail_down_until) < Duration::from_secs(70));
@@ -420,7 +420,7 @@ fn the_queue_of_a_slow_service_continues_in_the_store() {
     world.start("payment", 18_000, &json!({}));
     world.run();
 
-    assert!(world.driven_max <= 2 * super::backlog::DRIVEN_MAX, "{}", world.driven_max);
+    assert!(world.driven_max <= 2 * crate::coordinator::backlog::DRIVEN_MAX, "{}", world.driven_max);
     assert!(world.now.since(START) < Duration::from_secs(200), "the service needs 180 s: {:?}", world.now);
 }
 
