@@ -3,6 +3,7 @@
 //! **Idea.** A proxy listens on the peer address of each node. The handshake of a connection tells it which node has
 //! dialed. While the link is cut, the proxy forwards nothing. The nodes see silence, as when packets are lost.
 
+use crate::read::read_some;
 use std::collections::BTreeSet;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -63,10 +64,10 @@ impl Links {
         Ok(())
     }
 
-    fn forward(&self, link: &Link, mut from: &TcpStream, mut to: &TcpStream) {
+    fn forward(&self, link: &Link, from: &TcpStream, mut to: &TcpStream) {
         let mut buffer = [0; BUFFER_LEN_BYTES];
         loop {
-            let len = from.read(&mut buffer).unwrap_or(0);
+            let len = read_some(from, &mut buffer).unwrap_or(0);
             self.wait_while_cut(link);
             if len == 0 || to.write_all(&buffer[..len]).is_err() {
                 // This also ends the thread for the other direction.

@@ -1,8 +1,9 @@
 //! Compares what several pub/sub clients receive after each line of a script, byte by byte.
 
+use quorate_processes::read_some;
 use quorate_resp::{Protocol, put_request, split_inline};
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -141,7 +142,7 @@ fn until_marked(stream: &mut TcpStream, mark: &str) -> (String, bool) {
     let mut chunk = [0; 1];
     let end = format!("{mark}\r\n");
     while !received.ends_with(end.as_bytes()) {
-        match stream.read(&mut chunk) {
+        match read_some(&*stream, &mut chunk) {
             Ok(0) => return (String::from_utf8_lossy(&received).into_owned(), false),
             Ok(len) => received.extend_from_slice(&chunk[..len]),
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => {

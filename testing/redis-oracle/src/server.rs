@@ -1,6 +1,7 @@
 //! A temporary Redis server on a free port, and connections to it or to any other endpoint.
 
 use bytes::Bytes;
+use quorate_processes::read_some;
 use quorate_resp::{Protocol, Reply, ReplyLimits, ReplyParser, put_request};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -164,7 +165,7 @@ impl Connection {
             if let Some(reply) = self.parser.next_reply().unwrap() {
                 return reply;
             }
-            let len = self.stream.read(&mut chunk).unwrap();
+            let len = read_some(&self.stream, &mut chunk).unwrap();
             assert!(len > 0, "the server closed the connection");
             self.parser.feed(&chunk[..len]);
         }

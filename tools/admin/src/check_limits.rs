@@ -130,6 +130,7 @@ impl<R> Metered<R> {
 }
 
 impl<R: Read> Read for Metered<R> {
+    #[expect(clippy::disallowed_methods, reason = "the caller tries again")]
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if let Err(limit) = self.meter.poll_below(self.meter.memory_bytes / READING_PARTS) {
             return Err(io::Error::new(io::ErrorKind::QuotaExceeded, limit));

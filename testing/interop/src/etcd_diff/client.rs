@@ -3,6 +3,7 @@
 use super::SILENCE;
 use super::mask::{Names, mask};
 use super::script::{Invocation, Step};
+use quorate_processes::read_some;
 use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -145,7 +146,7 @@ fn forward(stream: Stream, mut pipe: impl Read + Send + 'static, sender: Sender<
     thread::spawn(move || {
         let mut buffer = [0; 4096];
         // Ends with the pipe, or when the receiver is dropped.
-        while let Ok(len_bytes @ 1..) = pipe.read(&mut buffer) {
+        while let Ok(len_bytes @ 1..) = read_some(&mut pipe, &mut buffer) {
             if sender.send((stream, buffer[..len_bytes].to_vec())).is_err() {
                 break;
             }

@@ -7,8 +7,9 @@
 use super::SILENCE;
 use super::mask::{Names, mask_message};
 use super::script::{Invocation, Step};
+use quorate_processes::read_some;
 use serde_json::Value;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
@@ -97,7 +98,7 @@ fn heard(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut all = Vec::new();
     let mut chunk = [0; 4096];
     loop {
-        match stream.read(&mut chunk) {
+        match read_some(&*stream, &mut chunk) {
             Ok(0) => return Ok(all),
             Ok(len) => all.extend_from_slice(&chunk[..len]),
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
