@@ -57,6 +57,7 @@ jobs:
           - split-speed
           - instructions
           - saga-timers
+          - saga-timers --backlog
           - shop
           - soak --minutes 60
           - teams programs

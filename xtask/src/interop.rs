@@ -128,7 +128,7 @@ pub const INTEROP_TESTS: [Trial; 34] = [
     },
     Trial {
         name: "saga-timers",
-        about: "measure what a million waiting sagas cost, and how late timers fire after a node is killed",
+        about: "measure what a million waiting sagas cost, and how late timers fire; `--backlog`: behind a dead service",
     },
     Trial {
         name: "shop",
