@@ -1,4 +1,4 @@
-//! A cache stays writable when the process of a node reaches its memory limit first.
+//! A cache stays writable when a node reaches its memory limit, and lets one client compute a missing value.
 
 use crate::cluster::{Cluster, launcher};
 use bytes::Bytes;
@@ -53,4 +53,27 @@ fn a_cache_evicts_for_its_leader() {
 #[ignore = "slow"]
 fn a_cache_evicts_for_a_follower() {
     check(false);
+}
+
+#[test]
+fn one_client_of_all_nodes_computes_a_missing_value() {
+    let cluster = launcher().config(KEYSPACE).start();
+    let open = |at: usize| Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2);
+    let mut first = open(0);
+    // A blocking command would spend its timeout on the election.
+    while send_request(&mut first, &["DBSIZE"]).is_error() {}
+    assert_eq!(send_request(&mut first, &["CACHE.BGET", "page", "200", "60"]), Reply::Null);
+
+    let wait = ["CACHE.BGET", "page", "200", "60"].map(Bytes::from);
+    let mut others = [0, 1, 2, 0, 1, 2].map(open);
+    others.iter_mut().for_each(|other| other.send(&[&wait]));
+    send_request(&mut first, &["SET", "page", "computed"]);
+    for other in &mut others {
+        assert_eq!(other.receive(), Reply::Bulk("computed".into()));
+    }
+
+    // Nobody computes this one.
+    assert_eq!(send_request(&mut first, &["CACHE.BGET", "lost", "200", "60"]), Reply::Null);
+    let late = send_request(&mut others[1], &["CACHE.BGET", "lost", "200", "0.5"]);
+    assert!(matches!(late, Reply::Null | Reply::NullArray), "{late:?}");
 }

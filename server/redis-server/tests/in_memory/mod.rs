@@ -214,6 +214,9 @@ impl InMemorySession {
             }
             match inner.evaluate(command) {
                 Outcome::Reply(reply) => replies.push(reply),
+                Outcome::WouldBlock { .. } if inner.waiting.claim(now(), command) => {
+                    replies.push(Reply::Null)
+                }
                 Outcome::WouldBlock { timeout_ms } => {
                     let Inner { dataset, waiting, .. } = &mut *inner;
                     if !waiting.wait(dataset, self.client, command.clone()) {

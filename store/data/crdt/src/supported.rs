@@ -1,7 +1,7 @@
 //! Which commands a keyspace without a leader accepts.
 //!
-//! Commands that only read are accepted, except `XREAD`. A command that can write is accepted if its result
-//! can be merged with whatever other replicas write at the same time.
+//! Commands that only read are accepted, except `XREAD` and `CACHE.BGET`. A command that can write is accepted if its
+//! result can be merged with whatever other replicas write at the same time.
 
 use crate::bitmap::BITS_MAX;
 use quorate_redis_data::{Command, Group, RULES_FIELD, declares_leaderboard, parse_score, rules_merge};
@@ -55,6 +55,7 @@ const WRITES: &[(&str, Support)] = &[
     ("bzmpop", No(WAIT)),
     ("bzpopmax", No(WAIT)),
     ("bzpopmin", No(WAIT)),
+    ("cache.bget", No(WAIT)),
     ("cl.throttle", No(ADMIT)),
     ("copy", No(CHANGING)),
     ("decr", Yes),

@@ -26,6 +26,7 @@ pub mod bugs;
 mod cache_budget;
 mod call;
 mod change;
+mod claims;
 mod codec;
 mod command;
 mod commands;

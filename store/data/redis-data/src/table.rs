@@ -8,7 +8,7 @@ use crate::commands::sorted_set::algebra::Operation::{Diff, Inter, Union};
 use crate::commands::sorted_set::range::RangeKind;
 use crate::commands::sorted_set::{algebra as zalgebra, pop as zpop, range as zrange};
 use crate::commands::{
-    algebra, bits, compare, draw, dump, expiry, geo, hash, hyper_log_log, key, lcs, leaderboard, list,
+    algebra, bits, cache, compare, draw, dump, expiry, geo, hash, hyper_log_log, key, lcs, leaderboard, list,
     object, pop, scan, set, sort, sorted_set, stream, string, string_edit, throttle,
 };
 use crate::spec::flag::{
@@ -67,7 +67,7 @@ static BY_NAME: LazyLock<IndexMap<&[u8], &Spec, FxBuildHasher>> =
     LazyLock::new(|| COMMANDS.iter().map(|spec| (spec.name.as_bytes(), spec)).collect());
 
 #[rustfmt::skip]
-static COMMANDS: [Spec; 217] = [
+static COMMANDS: [Spec; 218] = [
     row("append", 3, Group::String, COSTLY | DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(string_edit::append)),
     row("bitcount", -2, Group::Bitmap, READONLY, keys(1, 1, 1), Run::Read(bits::bitcount)),
     row("bitfield", -2, Group::Bitmap, DENYOOM | WRITE, keys(1, 1, 1), Run::Write(bits::bitfield)),
@@ -82,7 +82,8 @@ static COMMANDS: [Spec; 217] = [
     row("bzmpop", -5, Group::SortedSet, BLOCKING | MOVABLEKEYS | WRITE, Keys::Counted(2), Run::Wait(sorted_set::bzmpop)),
     row("bzpopmax", -3, Group::SortedSet, BLOCKING | FAST | WRITE, keys(1, -2, 1), Run::Wait(|edit| zpop::blocking_pop(edit, Right))),
     row("bzpopmin", -3, Group::SortedSet, BLOCKING | FAST | WRITE, keys(1, -2, 1), Run::Wait(|edit| zpop::blocking_pop(edit, Left))),
-    row("cache.get", 3, Group::Cache, FAST | READONLY, keys(1, 1, 1), Run::Read(expiry::cache_get)),
+    row("cache.bget", 4, Group::Cache, BLOCKING | READONLY, keys(1, 1, 1), Run::Wait(cache::blocking_get)),
+    row("cache.get", 3, Group::Cache, FAST | READONLY, keys(1, 1, 1), Run::Read(cache::get)),
     row("cl.throttle", -5, Group::Limiter, DENYOOM | FAST | WRITE, keys(1, 1, 1), Run::Write(throttle::throttle)),
     row("copy", -3, Group::Generic, DENYOOM | WRITE, keys(1, 2, 1), Run::Write(key::copy)),
     row("dbsize", 1, Group::Server, COSTLY | FAST | READONLY, Keys::None, Run::Read(key::dbsize)),

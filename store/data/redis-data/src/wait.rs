@@ -1,16 +1,18 @@
-//! Clients that wait for elements of lists, members of sorted sets or entries of streams.
+//! Clients that wait for elements of lists, members of sorted sets, entries of streams or cached values.
 //!
 //! A command that found nothing (`Outcome::WouldBlock`) waits here, only on the leader. It is not in the log; if the
 //! leader is lost, the command is sent again. When a list gets elements, the client that has waited longest is served,
 //! then the next one, until the list is empty. The same applies to sorted sets. Clients that wait for the other type
-//! get nothing. Entries of a stream stay in it, so each client that waits for them is served. If serving a client adds
-//! elements elsewhere, other clients may be served in turn, in the order of these changes.
+//! get nothing. Entries of a stream and cached values stay, so each client that waits for them is served. If serving a
+//! client adds elements elsewhere, other clients may be served in turn, in the order of these changes.
 //!
 //! **Invariant:** a client waits for at most one command. It is in the queue of each of the command's keys, for the
 //! expected type.
 
 use crate::argument::{behind_option, stream_keys};
+use crate::claims::Claims;
 use crate::command::{Command, Mode};
+use crate::commands::cache;
 use crate::commands::pop::timeout;
 use crate::commands::stream::{LAST, ReadArguments, only_stream};
 use crate::dataset::Dataset;
@@ -43,6 +45,9 @@ pub struct Waiting {
     waiters: BTreeMap<u64, Waiter>,
     by_client: BTreeMap<u64, u64>,
     by_queue: BTreeMap<QueueKey, BTreeSet<u64>>,
+    /// How many of the waiters wait for a cached value.
+    cache_waiters: usize,
+    claims: Claims,
 }
 
 /// Where clients queue: a database and a key, the type that they expect, and the group of the stream's consumers to
@@ -185,6 +190,8 @@ impl Waiting {
             waiters: BTreeMap::new(),
             by_client: BTreeMap::new(),
             by_queue: BTreeMap::new(),
+            cache_waiters: 0,
+            claims: Claims::default(),
         }
     }
 
@@ -200,6 +207,19 @@ impl Waiting {
         self.waiters.is_empty()
     }
 
+    /// Whether [`Waiting::serve`] has nothing to do, whatever the effects are.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.waiters.is_empty() && self.claims.is_empty()
+    }
+
+    /// Whether the client whose `command` blocks must compute a missing value, instead of waiting for it. Its reply is
+    /// then null. Later clients wait until the key is written, or until a timeout.
+    pub fn claim(&mut self, now: UnixMs, command: &Command) -> bool {
+        let timeout_ms = command.timeout_ms().filter(|_| command.spec.group == Group::Cache);
+        timeout_ms.is_some_and(|ms| self.claims.take(command.database, &command.arguments[1], ms, now))
+    }
+
     /// Adds a client whose `command` blocks, with the data for which it does. False if there are too many, or this
     /// client already waits.
     ///
@@ -211,7 +231,12 @@ impl Waiting {
             return false;
         }
         self.arrivals += 1;
-        let command = command.since_now(dataset);
+        let mut command = command.since_now(dataset);
+        if command.spec.group == Group::Cache {
+            // The value that it waits for is new, so it must not be computed again early.
+            command.arguments[cache::COST] = Bytes::from_static(b"0");
+            self.cache_waiters += 1;
+        }
         for queue_key in queues(&command) {
             self.by_queue.entry(queue_key).or_default().insert(self.arrivals);
         }
@@ -225,6 +250,7 @@ impl Waiting {
         let Some(arrival) = self.by_client.remove(&client) else { return false };
         let Waiter { command, .. } =
             self.waiters.remove(&arrival).expect("a client's arrival is that of a waiter");
+        self.cache_waiters -= usize::from(command.spec.group == Group::Cache);
         for queue_key in queues(&command) {
             let is_last = self.by_queue.get_mut(&queue_key).is_some_and(|queue| {
                 queue.remove(&arrival);
@@ -248,10 +274,7 @@ impl Waiting {
     ) -> Vec<Served> {
         let mut seeds = Rng::new(seed);
         let steps = dataset.steps();
-        let grown = |effects: &[Effect]| -> Vec<(u16, Bytes)> {
-            effects.iter().filter_map(Effect::grown).map(|(database, key)| (database, key.clone())).collect()
-        };
-        let mut ready: VecDeque<_> = grown(effects).into();
+        let mut ready = self.ready_keys(dataset, now, effects);
         let mut served = self.end_groups(dataset, now, effects);
         let mut copies_bytes = 0;
         while let Some((database, key)) = ready.pop_front() {
@@ -265,9 +288,9 @@ impl Waiting {
                     if command.is_probe() && wakeups.next().is_none() {
                         continue;
                     }
-                    // Each reader of a stream gets a copy of the new entries. Together, the copies are limited like the
+                    // Each reader gets a copy of the new entries or value. Together, the copies are limited like the
                     // replies to one request. Many small ones also need a new measurement.
-                    let copies = queue_key.2 == Group::Stream && queue_key.3.is_none();
+                    let copies = matches!(queue_key, (.., Group::Stream | Group::Cache, None));
                     let is_full = copies && dataset.check_replies(copies_bytes).is_err()
                         || dataset.steps() - steps > UNMEASURED_STEPS && dataset.budget().is_node_full();
                     let evaluated = if is_full {
@@ -290,12 +313,33 @@ impl Waiting {
                         _ => unreachable!("the key has elements"),
                     }
                     self.leave(client);
-                    ready.extend(grown(&evaluated.effects));
+                    ready.extend(self.ready_keys(dataset, now, &evaluated.effects));
                     served.push(Served { client, evaluated });
                 }
             }
         }
         served
+    }
+
+    /// The keys whose waiters may be served after `effects`. Ends the claims for those that were written.
+    fn ready_keys(&mut self, dataset: &Dataset, now: UnixMs, effects: &[Effect]) -> VecDeque<(u16, Bytes)> {
+        let grown = effects.iter().filter_map(Effect::grown);
+        let mut ready: VecDeque<_> = grown.map(|(database, key)| (database, key.clone())).collect();
+        if self.cache_waiters == 0 && self.claims.is_empty() {
+            return ready;
+        }
+
+        for effect in effects {
+            let written = effect.grown().or(effect.change.key().map(|key| (effect.database, key)));
+            if let Some((database, key)) = written
+                && dataset.live(database, key, now).is_some()
+            {
+                self.claims.release(database, key);
+                ready.push_back((database, key.clone()));
+            }
+        }
+        self.claims.trim(now);
+        ready
     }
 
     /// Whether these commands are [merged](Command::begin_merged), and a client may have to be served between them.
@@ -338,16 +382,18 @@ impl Waiting {
         arrivals.into_iter().map(end).collect()
     }
 
-    /// The client that has waited longest in this queue, among those that came after `arrival`. None if the key has
-    /// another type.
+    /// The client that has waited longest in this queue, among those that came after `arrival`. None if the key is
+    /// missing, or has another type.
     fn next_at(&self, queue_key: &QueueKey, arrival: u64, dataset: &Dataset, now: UnixMs) -> Option<u64> {
-        let group = match dataset.live(queue_key.0, &queue_key.1, now)?.value {
-            Value::List(_) => Group::List,
-            Value::SortedSet(_) => Group::SortedSet,
-            Value::Stream(_) => Group::Stream,
-            _ => return None,
-        };
-        let queue = self.by_queue.get(queue_key).filter(|_| group == queue_key.2)?;
+        let can_serve = matches!(
+            (dataset.live(queue_key.0, &queue_key.1, now)?.value, queue_key.2),
+            (Value::List(_), Group::List)
+                | (Value::SortedSet(_), Group::SortedSet)
+                | (Value::Stream(_), Group::Stream)
+                // With another type than a string, its reply is an error.
+                | (_, Group::Cache)
+        );
+        let queue = self.by_queue.get(queue_key).filter(|_| can_serve)?;
         queue.range(arrival + 1..).next().copied()
     }
 }
@@ -516,6 +562,51 @@ mod tests {
         read.read_after(&found);
         assert_eq!(read, command("XREAD BLOCK 0 STREAMS s missing s text 1-2 0-0 1-1 $"));
         assert!(command("BLPOP $ $ 0").last_entries().is_empty());
+    }
+
+    /// Whether the client must compute the value. Otherwise it waits.
+    fn computes(dataset: &mut Dataset, waiting: &mut Waiting, client: u64, line: &str) -> bool {
+        let is_first = waiting.claim(NOW, &command(line));
+        if !is_first {
+            blocked(dataset, waiting, client, line);
+        }
+        is_first
+    }
+
+    #[test]
+    fn one_client_computes_a_missing_value_and_the_others_get_it() {
+        let writes = [
+            ("SET a v PX 1", "$1 v "),
+            ("MSET b w a v", "$1 v "),
+            ("APPEND a v", "$1 v "),
+            ("RENAME other a", "$1 v "),
+            ("INCR a", "$1 1 "),
+            ("SADD a v", "-WRONGTYPE Operation against a key holding the wrong kind of value "),
+        ];
+        for (write, reply) in writes {
+            let mut dataset = Dataset::new(1);
+            let mut waiting = Waiting::new(9);
+            // With this cost, a new caller would compute the value early.
+            let line = "CACHE.BGET a 1000000 5";
+            let computing = [1, 2, 3].map(|client| computes(&mut dataset, &mut waiting, client, line));
+            assert_eq!(computing, [true, false, false]);
+
+            assert_eq!(served(&mut dataset, &mut waiting, "SET other v"), []);
+            let replies = served(&mut dataset, &mut waiting, write);
+            assert_eq!(replies, [(2, reply.to_owned()), (3, reply.to_owned())], "{write}");
+            assert!(waiting.is_idle() && waiting.cache_waiters == 0);
+        }
+    }
+
+    #[test]
+    fn nobody_waits_for_a_value_that_was_written_and_deleted() {
+        let mut dataset = Dataset::new(1);
+        let mut waiting = Waiting::new(9);
+        assert!(computes(&mut dataset, &mut waiting, 1, "CACHE.BGET a 1 5"));
+        served(&mut dataset, &mut waiting, "SET a v");
+        served(&mut dataset, &mut waiting, "DEL a");
+        assert!(computes(&mut dataset, &mut waiting, 2, "CACHE.BGET a 1 5"));
+        assert!(!computes(&mut dataset, &mut waiting, 3, "BLPOP b 5"));
     }
 
     #[test]

@@ -29,5 +29,5 @@ fn the_page_lists_the_table() {
         let known = commands().iter().filter(|spec| spec.group == group).map(|spec| spec.name);
         assert_eq!(listed, known.collect(), "{title}");
     }
-    assert_eq!(commands().len(), 217);
+    assert_eq!(commands().len(), 218);
 }

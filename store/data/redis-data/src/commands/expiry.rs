@@ -1,6 +1,5 @@
 //! Expiry of keys.
 
-use super::string;
 use crate::argument::{integer, is, printed};
 use crate::context::{Edit, View};
 use crate::effect::Change;
@@ -98,19 +97,6 @@ fn rounded(ms: i64, unit_ms: i64) -> i64 {
 
 pub(crate) fn ttl(view: &View<'_>, unit_ms: i64) -> CommandResult {
     expiry_reply(view, |at_ms| rounded((at_ms - view.now.0).max(0), unit_ms))
-}
-
-/// `CACHE.GET`: as `GET`, but shortly before the value expires, some clients get nothing. So one of them computes it
-/// again in time. `quorate_resilience::should_refresh` describes how.
-pub(crate) fn cache_get(view: &View<'_>) -> CommandResult {
-    let cost_ms = u64::try_from(integer(view.argument(2))?).unwrap_or(0);
-    let early_ms = view.rng().exponential(cost_ms);
-    let entry = view.dataset.live(view.database, view.argument(1), view.now);
-    let expires_at_ms = entry.and_then(|entry| entry.expires_at_ms);
-    if expires_at_ms.is_some_and(|at_ms| u64::try_from(at_ms - view.now.0).unwrap_or(0) <= early_ms) {
-        return Ok(Reply::Null);
-    }
-    string::get(view)
 }
 
 pub(crate) fn expiretime(view: &View<'_>, unit_ms: i64) -> CommandResult {

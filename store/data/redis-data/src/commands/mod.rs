@@ -4,6 +4,7 @@
 pub(crate) mod algebra;
 mod bit_field;
 pub(crate) mod bits;
+pub(crate) mod cache;
 pub(crate) mod compare;
 pub(crate) mod draw;
 pub(crate) mod dump;

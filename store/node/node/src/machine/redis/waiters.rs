@@ -43,6 +43,11 @@ impl Waiters {
         self.waiting.must_divide(commands)
     }
 
+    /// Runs [`Waiting::claim`] for a request whose command blocks.
+    pub fn claim(&mut self, now: UnixMs, request: &RedisRequest) -> bool {
+        request.body.waiting().is_some_and(|command| self.waiting.claim(now, command))
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = &RedisRequest> {
         self.by_number.values()
     }
@@ -131,7 +136,7 @@ impl Waiters {
         seed: u64,
         effects: &[Effect],
     ) -> Vec<(RedisRequest, Served)> {
-        if self.waiting.is_empty() {
+        if self.waiting.is_idle() {
             return Vec::new();
         }
         let served = self.waiting.serve(dataset, now, seed, effects);

@@ -422,6 +422,8 @@ impl SpeculativeReplica {
     ) {
         if let Some(response) = response {
             batch.responses.push((request, response));
+        } else if self.waiters.claim(batch.at, &request) {
+            batch.responses.push((request, ShardResponse::Replies(vec![Reply::Null])));
         } else if let Err(origin) = self.waiters.wait(&self.dataset, request) {
             coverage_points::REFUSED_OVERLOADED.reach();
             self.respond(origin, Err(RequestFailure::Overloaded), out);
