@@ -53,6 +53,8 @@ def find_nodes():
         with suppress(quorate.QuorateError), quorate.Client(endpoint, retry_for=1) as node:
             redis.append(node.request("GET", "/v1/status")["redis_address"])
             endpoints.append(endpoint)
+    if not endpoints:
+        sys.exit("No node responds without TLS and a login. Start `quorate up`, and unset the variables QUORATE_*.")
     return ",".join(endpoints), f"redis://{','.join(redis)}"
 
 
