@@ -62,6 +62,12 @@ fn one_client_of_all_nodes_computes_a_missing_value() {
     let mut first = open(0);
     // A blocking command would spend its timeout on the election.
     while send_request(&mut first, &["DBSIZE"]).is_error() {}
+
+    // A wait that times out gives the other null.
+    for at in 0..3 {
+        let key = format!("first-{at}");
+        assert_eq!(send_request(&mut open(at), &["CACHE.BGET", &key, "200", "5"]), Reply::Null, "node {at}");
+    }
     assert_eq!(send_request(&mut first, &["CACHE.BGET", "page", "200", "60"]), Reply::Null);
 
     let wait = ["CACHE.BGET", "page", "200", "60"].map(Bytes::from);
@@ -76,4 +82,13 @@ fn one_client_of_all_nodes_computes_a_missing_value() {
     assert_eq!(send_request(&mut first, &["CACHE.BGET", "lost", "200", "60"]), Reply::Null);
     let late = send_request(&mut others[1], &["CACHE.BGET", "lost", "200", "0.5"]);
     assert!(matches!(late, Reply::Null | Reply::NullArray), "{late:?}");
+
+    // A client must not keep a value that it has waited for, because the write has not told it.
+    let mut caching = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp3);
+    send_request(&mut caching, &["CLIENT", "TRACKING", "on"]);
+    assert_eq!(
+        send_request(&mut caching, &["CACHE.BGET", "page", "0", "60"]),
+        Reply::Bulk("computed".into())
+    );
+    assert!(matches!(caching.receive(), Reply::Push(_)));
 }

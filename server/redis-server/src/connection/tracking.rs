@@ -183,6 +183,16 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             forget_tracked_keys(&self.store);
         }
     }
+
+    /// Tells a tracking client not to keep the reply to a blocking read. Noting its keys would not help: the write that
+    /// ends the wait would use up that note.
+    pub(super) fn forget_reply(&self, command: &Command) {
+        if let Some(subscriptions) = self.state.tracking.as_ref().and(self.subscriptions.as_ref())
+            && command.only_reads()
+        {
+            command.keys().for_each(|key| subscriptions.mailbox.invalidate(Some(key)));
+        }
+    }
 }
 
 /// Permissions have changed, so clients must read their keys again.

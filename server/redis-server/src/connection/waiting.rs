@@ -84,7 +84,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         } else {
             response
         };
-        self.write_replies(response, 1).await.map(drop)
+        self.write_replies(response, 1).await?;
+        self.forget_reply(&command);
+        Ok(())
     }
 
     /// `WAITAOF`. Copies count only if writes are on the disks before they are acknowledged.

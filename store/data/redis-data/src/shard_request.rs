@@ -405,6 +405,13 @@ impl ShardRequest {
 }
 
 impl ShardResponse {
+    /// Whether a blocking command has waited until its deadline without a result. Its sender may send it again. Every
+    /// other reply is final, also the other null, with which `CACHE.BGET` tells its client to compute a value.
+    #[must_use]
+    pub fn is_end_of_wait(&self) -> bool {
+        matches!(self, ShardResponse::Replies(replies) if matches!(replies[..], [Reply::NullArray]))
+    }
+
     /// The approximate encoded size.
     #[must_use]
     pub fn len_bytes(&self) -> usize {

@@ -58,7 +58,8 @@ type QueueKey = (u16, Bytes, Group, Option<Bytes>);
 #[derive(Clone, PartialEq, Debug)]
 pub struct Served {
     pub client: u64,
-    /// Its reply, and the effects that must be in the log first.
+    /// Its reply, and the effects that must be in the log first. [`Outcome::WouldBlock`] if its cached value is there,
+    /// but the replies to the others have used the memory for now: the caller must evaluate its command again.
     pub evaluated: Evaluated,
 }
 
@@ -207,6 +208,11 @@ impl Waiting {
         self.waiters.is_empty()
     }
 
+    /// Removes all waiting clients. The claims stay, because their owners do not wait.
+    pub fn clear(&mut self) {
+        *self = Waiting { claims: std::mem::take(&mut self.claims), ..Waiting::new(self.clients_max) };
+    }
+
     /// Whether [`Waiting::serve`] has nothing to do, whatever the effects are.
     #[must_use]
     pub fn is_idle(&self) -> bool {
@@ -293,6 +299,12 @@ impl Waiting {
                     let copies = matches!(queue_key, (.., Group::Stream | Group::Cache, None));
                     let is_full = copies && dataset.check_replies(copies_bytes).is_err()
                         || dataset.steps() - steps > UNMEASURED_STEPS && dataset.budget().is_node_full();
+                    if is_full && queue_key.2 == Group::Cache {
+                        let outcome = Outcome::WouldBlock { timeout_ms: command.timeout_ms() };
+                        self.leave(client);
+                        served.push(Served { client, evaluated: Evaluated { outcome, effects: Vec::new() } });
+                        continue;
+                    }
                     let evaluated = if is_full {
                         Evaluated::without_effects(NODE_FULL.clone().into())
                     } else if queue_key.3.is_some() {
@@ -599,6 +611,20 @@ mod tests {
     }
 
     #[test]
+    fn those_beyond_the_memory_for_replies_read_a_cached_value_later() {
+        let mut dataset = Dataset::new(1);
+        let mut waiting = Waiting::new(99);
+        dataset.set_memory_meter(Some(std::sync::Arc::new(TenMegabytes)));
+        (0..20).for_each(|client| blocked(&mut dataset, &mut waiting, client, "CACHE.BGET a 1 5"));
+
+        let effects = dataset.evaluate(NOW, 0, &command(&format!("SET a {}", "x".repeat(1 << 20)))).effects;
+        let served = waiting.serve(&mut dataset, NOW, 0, &effects);
+        let later =
+            served.iter().filter(|served| matches!(served.evaluated.outcome, Outcome::WouldBlock { .. }));
+        assert_eq!((served.len(), later.count()), (20, 16));
+    }
+
+    #[test]
     fn nobody_waits_for_a_value_that_was_written_and_deleted() {
         let mut dataset = Dataset::new(1);
         let mut waiting = Waiting::new(9);
@@ -607,6 +633,9 @@ mod tests {
         served(&mut dataset, &mut waiting, "DEL a");
         assert!(computes(&mut dataset, &mut waiting, 2, "CACHE.BGET a 1 5"));
         assert!(!computes(&mut dataset, &mut waiting, 3, "BLPOP b 5"));
+
+        waiting.clear();
+        assert!(!computes(&mut dataset, &mut waiting, 3, "CACHE.BGET a 1 5"));
     }
 
     #[test]

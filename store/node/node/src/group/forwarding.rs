@@ -29,8 +29,7 @@ use crate::machine::redis::SoleLeader;
 use crate::redis_messages::{
     Origin, Outcomes, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch, ToMachine,
 };
-use quorate_redis_data::{ShardRequest, ShardResponse};
-use quorate_resp::Reply;
+use quorate_redis_data::ShardRequest;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -238,7 +237,7 @@ impl Forwarding {
             return;
         };
         let still_waits = request.deadline > context.now && request.may_wait();
-        if still_waits && response.as_ref().is_ok_and(is_empty) {
+        if still_waits && response.as_ref().is_ok_and(|response| response.body.is_end_of_wait()) {
             coverage_points::WAIT_RENEWED.reach();
             self.waiting.push(request);
             self.send(context, out);
@@ -404,11 +403,6 @@ impl Forwarding {
     }
 }
 
-/// Whether a blocking command got no element.
-fn is_empty(response: &RedisResponse) -> bool {
-    matches!(&response.body, ShardResponse::Replies(replies) if matches!(replies[..], [Reply::Null | Reply::NullArray]))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -418,6 +412,8 @@ mod tests {
     use crate::redis_messages::ForwardedRequest;
     use quorate_consensus::raft::ForwardId;
     use quorate_redis_data::Command;
+    use quorate_redis_data::ShardResponse;
+    use quorate_resp::Reply;
     use quorate_types::Bytes;
 
     #[test]

@@ -4,12 +4,14 @@
 //! time out, and for the next leader if this node stops leading.
 
 use crate::redis_messages::{Origin, RedisRequest};
-use quorate_redis_data::{Dataset, Effect, Served, ShardRequest, UnixMs, Waiting};
+use quorate_redis_data::{Dataset, Effect, Outcome, Served, ShardRequest, UnixMs, Waiting};
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How many clients can wait at a time.
 const WAITERS_MAX: usize = 65_536;
+/// The time of a request that must be executed again, although its deadline has not come.
+const AT_ONCE: Time = Time(0);
 
 pub(super) struct Waiters {
     waiting: Waiting,
@@ -74,6 +76,7 @@ impl Waiters {
         let request = self.by_number.remove(&number)?;
         self.by_origin.remove(&request.origin);
         self.by_time.remove(&(request.deadline, number));
+        self.by_time.remove(&(AT_ONCE, number));
         Some(request)
     }
 
@@ -92,7 +95,10 @@ impl Waiters {
 
     /// Removes all requests, in order of arrival.
     pub fn take_all(&mut self) -> impl Iterator<Item = RedisRequest> + use<> {
-        std::mem::replace(self, Waiters::new()).by_number.into_values()
+        self.waiting.clear();
+        self.by_origin.clear();
+        self.by_time.clear();
+        std::mem::take(&mut self.by_number).into_values()
     }
 
     /// Removes the requests whose keys are locked.
@@ -118,7 +124,7 @@ impl Waiters {
         self.by_time.first().map(|(until, _)| *until).filter(|until| until.0 != u64::MAX)
     }
 
-    /// Removes the requests that have timed out.
+    /// Removes the requests that have timed out, or must be executed again.
     pub fn take_late(&mut self, now: Time) -> Vec<RedisRequest> {
         let mut late = Vec::new();
         while let Some((_, number)) = self.by_time.first().copied().filter(|(until, _)| *until <= now) {
@@ -139,11 +145,15 @@ impl Waiters {
         if self.waiting.is_idle() {
             return Vec::new();
         }
-        let served = self.waiting.serve(dataset, now, seed, effects);
-        let with_request = |served: Served| {
-            let request = self.take(served.client).expect("a served client was waiting");
-            (request, served)
-        };
-        served.into_iter().map(with_request).collect()
+
+        let mut responses = Vec::new();
+        for served in self.waiting.serve(dataset, now, seed, effects) {
+            if let Outcome::WouldBlock { .. } = served.evaluated.outcome {
+                self.by_time.insert((AT_ONCE, served.client));
+            } else {
+                responses.push((self.take(served.client).expect("a served client was waiting"), served));
+            }
+        }
+        responses
     }
 }
