@@ -154,11 +154,17 @@ impl Host {
             .as_ref()
             .zip(pass.target)
             .is_some_and(|(targets, permit)| targets.is_blocked(permit));
+        let is_rejected_alone = self
+            .targets
+            .as_mut()
+            .zip(pass.target)
+            .is_some_and(|(targets, permit)| targets.is_rejected_alone(now, permit, outcome));
         // Early errors are no sign of speed.
         let is_overloaded = match outcome {
             Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::Canceled => None,
             // A target that hangs would lower the limit with every probe, until its probes fill it.
             Outcome::TimedOut if is_target_blocked => None,
+            Outcome::Rejected if is_rejected_alone => None,
             Outcome::TimedOut | Outcome::Rejected => Some(true),
             Outcome::Succeeded => Some(false),
         };

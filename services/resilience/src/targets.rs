@@ -7,6 +7,7 @@
 //! with a few, is protected like any other. **Invariant.** The breaker of a target refuses no other target.
 
 use crate::breaker::{Breaker, Permit};
+use crate::outcome::Outcome;
 use crate::policy::BreakerPolicy;
 use crate::window::Window;
 use quorate_types::{Rng, Time};
@@ -49,11 +50,21 @@ pub(crate) struct Targets {
     /// The calls of all targets, with the repeated failures.
     calls: Window,
     next_id: u64,
+    /// The targets whose last call was rejected, the oldest first.
+    rejected: VecDeque<Target>,
+    last_success: Option<(Target, Time)>,
 }
 
 impl Targets {
     pub(crate) fn new(policy: BreakerPolicy) -> Targets {
-        Targets { calls: Window::new(policy.window_ms), policy, failing: VecDeque::new(), next_id: 0 }
+        Targets {
+            calls: Window::new(policy.window_ms),
+            policy,
+            failing: VecDeque::new(),
+            next_id: 0,
+            rejected: VecDeque::new(),
+            last_success: None,
+        }
     }
 
     /// Applies a new policy, and keeps the state.
@@ -124,6 +135,32 @@ impl Targets {
             Some(false) | None => {}
         }
         has_failed == Some(true)
+    }
+
+    /// Records the outcome of a call. Returns whether the host keeps rejecting this target while it serves others, as a
+    /// rate limit for one customer does. Such a rejection is no sign of overload.
+    pub(crate) fn is_rejected_alone(&mut self, now: Time, permit: TargetPermit, outcome: Outcome) -> bool {
+        let target = permit.target;
+        let earlier = self.rejected.iter().rposition(|rejected| *rejected == target);
+        match outcome {
+            Outcome::Succeeded => {
+                earlier.and_then(|position| self.rejected.remove(position));
+                self.last_success = Some((target, now));
+                false
+            }
+            Outcome::Rejected if earlier.is_some() => {
+                let window = Duration::from_millis(self.policy.window_ms);
+                self.last_success.is_some_and(|(served, at)| served != target && now.since(at) <= window)
+            }
+            Outcome::Rejected => {
+                if self.rejected.len() == FAILING_MAX {
+                    self.rejected.pop_front();
+                }
+                self.rejected.push_back(target);
+                false
+            }
+            _ => false,
+        }
     }
 
     fn on_repeated_failure(&mut self, now: Time, position: usize, is_operation_failing: bool, rng: &mut Rng) {
@@ -262,6 +299,19 @@ mod tests {
         // Until their first timeouts, they look healthy and fill the limit.
         bench.run(1..400, call);
         assert_eq!(bench.run(400..3_000, call).good_refused, 0);
+    }
+
+    #[test]
+    fn only_a_host_that_rejects_more_than_a_few_targets_gets_a_lower_limit() {
+        let limit_after = |call: &dyn Fn(u64) -> Call| {
+            let mut bench = Bench::with(Policy::default());
+            bench.run(1..1_000, call);
+            bench.upstream.hosts()[0].limit.expect("the default policy has a limit")
+        };
+        // The first rejections count, and halve the limit of 100 once.
+        assert_eq!(limit_after(&|number| mixed(number, 3, 1, Outcome::Rejected)), 50);
+        assert!(limit_after(&|number| mixed(number, 3, 900, Outcome::Rejected)) < 10);
+        assert!(limit_after(&|_| (0, 0, Outcome::Rejected)) < 10);
     }
 
     #[test]
