@@ -33,8 +33,10 @@ pub(crate) fn unusual(spans: &[Span], time: &Range<u64>, healthy_end: Option<u64
         let errors: Vec<&Span> =
             positions.iter().map(|at| &spans[*at]).filter(|span| span.is_error).collect();
 
-        let had_none = healthy_end.is_some_and(|end| errors.iter().all(|error| error.end_ns() >= end));
-        let are_new = had_none || begin_late(&errors, first_ns);
+        let are_new = match healthy_end {
+            Some(end) => errors.iter().all(|error| error.end_ns() >= end),
+            None => begin_late(&errors, first_ns),
+        };
         let suspects = if are_new { positions } else { bursts(spans, positions, time.start) };
         for at in suspects {
             is_unusual[at] = spans[at].is_error;
@@ -43,12 +45,13 @@ pub(crate) fn unusual(spans: &[Span], time: &Range<u64>, healthy_end: Option<u64
     is_unusual
 }
 
-/// Whether many errors would have come between `first_ns` and the first one, if their pace had always been the same.
-/// This also finds an operation that only appears during the incident, and so has no other spans to compare with.
+/// Whether the time between `first_ns` and the first error is much longer than any pause between errors. This also
+/// finds an operation that only appears during the incident, and so has no other spans to compare with.
 fn begin_late(errors: &[&Span], first_ns: u64) -> bool {
-    let [first, .., last] = errors else { return false };
-    let gap_ns = (last.start_ns - first.start_ns) as f64 / (errors.len() - 1) as f64;
-    (first.start_ns - first_ns) as f64 > gap_ns * SIGNIFICANCE_MIN
+    // The mean pause would mistake a page that is visited in bursts for a new one.
+    let longest_ns = errors.windows(2).map(|pair| pair[1].start_ns - pair[0].start_ns).max();
+    longest_ns
+        .is_some_and(|pause_ns| (errors[0].start_ns - first_ns) as f64 > pause_ns as f64 * SIGNIFICANCE_MIN)
 }
 
 /// The spans in the runs from `from_ns` on that have clearly more errors than the rest. `positions` are the spans of

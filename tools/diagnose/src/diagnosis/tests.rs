@@ -448,6 +448,23 @@ fn usual_errors_hide_no_cause_and_are_none() {
 }
 
 #[test]
+fn a_broken_page_that_is_visited_in_bursts_is_no_incident() {
+    let with_query = |window, slow_ms: u64| {
+        let old_page = |shop: &mut Shop, trace: u64, at: u64| {
+            if (20_000..24_000).contains(&(at % 30_000)) {
+                shop.add(trace, 0, "legacy", "old", at, 3, true);
+            }
+        };
+        diagnose_page(window, |at| (slowed(at, 10, slow_ms), false), old_page)
+    };
+
+    assert_eq!(with_query(None, 10), Err(Unknown::Healthy));
+    for window in [None, Some(&(120.0..240.0))] {
+        assert_eq!(with_query(window, 40).expect("an incident").origins[0].place, "db: query");
+    }
+}
+
+#[test]
 fn an_error_rate_that_rises_is_an_incident() {
     // The percentage of failures in each minute.
     for percents in [[0, 0, 20, 20], [2, 2, 30, 100], [20, 20, 80, 80], [50, 50, 100, 50]] {
