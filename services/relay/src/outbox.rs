@@ -1,6 +1,6 @@
 //! The outbox table.
 
-use crate::parking::Parking;
+use crate::parking::{Parking, name_of};
 use crate::schedule::{Aggregate, Event, Format, Parked, Removal, Unparked};
 use quorate_postgres::{DatabaseError, Server};
 use quorate_tls::TlsOptions;
@@ -448,8 +448,11 @@ impl Outbox {
             let mut events = Vec::new();
             for row in self.client.query(&read, &[&seqs]).await? {
                 let event = self.event(&row)?;
-                let history = histories[&event.seq];
-                events.push((event, history));
+                let (name, history) = &histories[&event.seq];
+                // An operator may have given it another aggregate. Then the usual reads find it.
+                if *name == name_of(&event.aggregate) {
+                    events.push((event, *history));
+                }
             }
             Ok::<_, DatabaseError>(Unparked { events, left, left_since })
         };

@@ -4,7 +4,7 @@
 //! lost with it: the next relay tries each aggregate again. It exists only while aggregates are parked, because
 //! autovacuum does not clean up temporary tables.
 
-use crate::schedule::{History, Parked};
+use crate::schedule::{Aggregate, History, Parked};
 use quorate_postgres::DatabaseError;
 use quorate_types::{Lock, Time};
 use serde_json::{Value, json};
@@ -59,17 +59,20 @@ impl Parking {
         Ok(())
     }
 
-    /// Removes up to `limit` aggregates that are due. Returns their histories, by the `seq` of their first events.
+    /// Removes up to `limit` aggregates that are due. Returns their names and histories, by the `seq` of their first
+    /// events.
     pub(crate) async fn take(
         &self,
         client: &Client,
         now: Time,
         limit: usize,
-    ) -> Result<BTreeMap<i64, History>, DatabaseError> {
+    ) -> Result<BTreeMap<i64, (String, History)>, DatabaseError> {
         assert!(self.has_table(), "no aggregate is parked");
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let rows = client.query(TAKE, &[&now.0.cast_signed(), &limit]).await?;
-        rows.iter().map(|row| Ok((row.try_get("seq")?, history_of(row)?))).collect()
+        rows.iter()
+            .map(|row| Ok((row.try_get("seq")?, (row.try_get("aggregate")?, history_of(row)?))))
+            .collect()
     }
 
     /// Frees the space of removed rows. Returns how many aggregates are left, and when their oldest event was read.
@@ -91,9 +94,14 @@ impl Parking {
     }
 }
 
+/// The name of an aggregate in the table.
+pub(crate) fn name_of(aggregate: &Aggregate) -> String {
+    format!("{}/{}", aggregate.kind, aggregate.id)
+}
+
 fn row_of(Parked { aggregate, seq, due, history }: &Parked) -> Value {
     json!({
-        "aggregate": format!("{}/{}", aggregate.kind, aggregate.id),
+        "aggregate": name_of(aggregate),
         "seq": seq,
         "due": due.0,
         "since": history.since.0,

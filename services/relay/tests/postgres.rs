@@ -488,6 +488,10 @@ async fn events_flow_beside_more_blocked_aggregates_than_fit_into_memory() {
     };
     tokio::time::timeout(4 * TIMEOUT, flow).await.expect("the blocked aggregates hold up the others");
 
+    // An operator gives parked events another aggregate.
+    let rename = "UPDATE outbox SET aggregateid = 'moved' WHERE seq BETWEEN 1500 AND 1600";
+    client.batch_execute(rename).await.unwrap();
+
     // After the repair, the relay ends only when it has published everything.
     is_strict.store(false, Ordering::Relaxed);
     tokio::time::timeout(4 * TIMEOUT, relay.task).await.unwrap().unwrap().unwrap();
