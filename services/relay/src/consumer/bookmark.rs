@@ -41,11 +41,14 @@ impl Bookmark {
             return Ok(());
         }
 
-        // The group is missing at first, and after the stream was deleted. Otherwise, `CREATE` fails harmlessly.
+        // Only a group that is missing is created: the server's health counts each refused command.
         let command = |verb: &'static str| ["XGROUP", verb, key, &self.group, id].map(str::as_bytes);
-        let mut replies = connection.send_all(&[&command("CREATE"), &command("SETID")]).await?;
+        let mut reply = connection.send_all(&[&command("SETID")]).await?.pop();
+        if matches!(&reply, Some(Reply::Error(error)) if error.starts_with(b"NOGROUP")) {
+            reply = connection.send_all(&[&command("CREATE")]).await?.pop();
+        }
 
-        let Some(Reply::Error(error)) = replies.pop() else {
+        let Some(Reply::Error(error)) = reply else {
             self.written = Some((id.to_owned(), Instant::now()));
             return Ok(());
         };

@@ -31,6 +31,7 @@ pub struct Stream {
     connection: Connection,
     key: String,
     bookmark: Bookmark,
+    has_existed: bool,
     /// Less than [`READ_MAX`] if the entries are long.
     read_max: usize,
     gap: Option<Gap>,
@@ -45,6 +46,7 @@ impl Stream {
             connection: Connection::new(server),
             key,
             bookmark,
+            has_existed: false,
             read_max: READ_MAX,
             gap: None,
             unread: 0,
@@ -123,6 +125,15 @@ impl Stream {
     }
 
     async fn totals(&mut self) -> Result<Totals, Failure> {
+        // While nobody has written the stream, each `XINFO` would count as an error in the server's health.
+        if !self.has_existed {
+            let exists = self.connection.send_request(&[b"EXISTS", self.key.as_bytes()]).await;
+            if matches!(exists, Ok(Reply::Integer(0))) {
+                return Ok(Totals { added: Some(0), ..Totals::default() });
+            }
+            self.has_existed = true;
+        }
+
         let fields = match self.connection.send_request(&[b"XINFO", b"STREAM", self.key.as_bytes()]).await {
             Ok(Reply::Array(fields)) => fields,
             Err(Failure::Final(reason)) if reason.starts_with("ERR no such key") => {
