@@ -68,8 +68,8 @@ pub(crate) fn check_service(name: &str, base: &str) -> Result<(), String> {
     if is_plain && !has_query && calls.any(|url| check_url(&url).is_ok()) {
         return Ok(());
     }
-    Err("the URL of a service has no login and no placeholder, as in https://payments:8443, redis://queue:6379 or \
-         kafka://broker-1:9092,broker-2:9092"
+    Err("the URL of a service has a scheme, but no login and no placeholder, as in https://payments:8443, \
+         redis://queue:6379 or kafka://broker-1:9092,broker-2:9092"
         .to_owned())
 }
 
