@@ -30,6 +30,7 @@ def parse_arguments():
     add("--style", choices=["saga", "choreography"], default="saga", help="who decides the next step (default: saga)")
     add("--database", metavar="URL", default="", help="a PostgreSQL server, instead of files of SQLite")
     add("--dir", type=Path, default="shop-data", help="for those files, and the process ids (default: shop-data)")
+    add("--host", default="127.0.0.1", help="the address at which the nodes reach the services (default: 127.0.0.1)")
     add("--port", type=int, default=8084, help="the port of the page (default: 8084)")
     add("--retarget", action="store_true", help="with PostgreSQL: the cluster has other addresses than at the last start")
     add("--wait", metavar="SECONDS", type=float, default=10, help="how long `audit` waits for orders under way")
@@ -43,19 +44,30 @@ def find_quorate():
 
 
 def find_nodes():
-    """The client ports and the Redis ports of the nodes that respond. Any of them can serve the shop."""
+    """The client URLs and the Redis addresses of the nodes that respond. Any of them can serve the shop."""
     import quorate
     from events import cluster
 
-    endpoints, redis = [], []
+    nodes = {}
     for member in cluster.request("GET", "/v1/status")["members"]:
-        endpoint = member["client_urls"][0].removeprefix("http://")
-        with suppress(quorate.QuorateError), quorate.Client(endpoint, retry_for=1) as node:
-            redis.append(node.request("GET", "/v1/status")["redis_address"])
-            endpoints.append(endpoint)
-    if not endpoints:
-        sys.exit("No node responds without TLS and a login. Start `quorate up`, and unset the variables QUORATE_*.")
-    return ",".join(endpoints), f"redis://{','.join(redis)}"
+        os.environ["QUORATE_ENDPOINTS"] = url = member["client_urls"][0]
+        with suppress(quorate.QuorateError), quorate.Client.from_env(retry_for=1) as node:
+            nodes[url] = node.request("GET", "/v1/status")["redis_address"]
+    if not nodes:
+        sys.exit("No node responds at its client URL: compare them with `quorate member list`.")
+
+    os.environ["QUORATE_ENDPOINTS"] = ",".join(nodes)
+    return nodes
+
+
+def cluster_url(scheme, addresses):
+    """A URL of several nodes for `quorate service`, with the shop's login. The password stays off the command line."""
+    user, _, password = os.environ.get("QUORATE_USER", "").partition(":")
+    if password:
+        os.environ["QUORATE_PASSWORD"] = password
+    login = f"{user}:{{env:QUORATE_PASSWORD}}@" if user else ""
+    has_tls = os.environ["QUORATE_ENDPOINTS"].startswith("https:")
+    return f"{scheme}{'s' * has_tls}://{login}{','.join(addresses)}"
 
 
 def configure(urls, style):
@@ -77,15 +89,17 @@ def configure(urls, style):
     put("/v1/leaderboards/bestsellers", {"merge": "sum"})
 
 
-def event_commands(urls, endpoints, redis, arguments):
+def event_commands(urls, nodes, arguments):
     """The relay moves events from the outbox into the stream, and a consumer for each receiver reads them."""
     import database
     import events
 
     quorate = find_quorate()
+    redis = cluster_url("redis", nodes.values())
     receivers = {name: f"{url}/events" for name, url in urls.items()}
     if arguments.style == "choreography":
-        receivers["monitor"] = f"http://{endpoints}/v1/sagas/choreographies/order"
+        http = cluster_url("http", [url.partition("://")[2] for url in nodes])
+        receivers["monitor"] = f"{http}/v1/sagas/choreographies/order"
 
     consume = [quorate, "service", "consume", redis, "--to", redis, "--stream", events.STREAM]
     commands = {f"{name}-consumer": [*consume, "--name", f"shop-{name}", "--post", url] for name, url in receivers.items()}
@@ -123,20 +137,18 @@ def supervise(commands, sockets):
 
 def start(arguments):
     try:
-        sockets = {name: socket.create_server(("127.0.0.1", arguments.port if name == "orders" else 0)) for name in SERVICES}
+        sockets = {name: socket.create_server((arguments.host, arguments.port if name == "orders" else 0)) for name in SERVICES}
     except OSError as error:
         earlier = f"If a shop was killed, stop the processes in {arguments.dir}/*.pid"
         sys.exit(f"Cannot use the port {arguments.port}: {error.strerror}. {earlier}. Otherwise, use --port.")
-    urls = {name: f"http://127.0.0.1:{listener.getsockname()[1]}" for name, listener in sockets.items()}
+    urls = {name: f"http://{arguments.host}:{listener.getsockname()[1]}" for name, listener in sockets.items()}
 
-    endpoints, redis = find_nodes()
-    os.environ["QUORATE_ENDPOINTS"] = endpoints
-
+    nodes = find_nodes()
     configure(urls, arguments.style)
     for name in SERVICES:
         importlib.import_module(name).set_up()
     commands = {name: [sys.executable, HERE / f"{name}.py"] for name in SERVICES}
-    commands |= event_commands(urls, endpoints, redis, arguments)
+    commands |= event_commands(urls, nodes, arguments)
 
     print(f"The shop is ready at {urls['orders']}/. Ctrl-C stops it.", flush=True)
     for stop in signal.SIGTERM, signal.SIGHUP:
@@ -148,6 +160,9 @@ def main():
     arguments = parse_arguments()
     if arguments.command != "start" and not arguments.dir.is_dir():
         sys.exit(f"{arguments.dir} does not exist: start the shop first, or use its --dir.")
+    for name in "QUORATE_CACERT", "QUORATE_CERT", "QUORATE_KEY":
+        if os.environ.get(name):
+            os.environ[name] = os.path.abspath(os.environ[name])
     arguments.dir.mkdir(exist_ok=True)
     os.chdir(arguments.dir)
 
