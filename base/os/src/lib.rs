@@ -1,13 +1,15 @@
-//! What the operating system knows about this machine: free ports, memory, and the resources of processes.
+//! What the operating system knows about this machine: cores, free ports, memory, and the resources of processes.
 
 #![forbid(unsafe_code)]
 
+mod cores;
 #[cfg(any(target_os = "macos", test))]
 #[cfg_attr(not(target_os = "macos"), expect(dead_code, reason = "the test runs only a part"))]
 mod macos;
 mod ports;
 mod proc;
 
+pub use cores::{cores, set_cores};
 pub use ports::ReservedPort;
 pub use proc::{
     CpuTime, Memory, Process, cgroup_memory_limit_bytes, machine_memory_bytes, run_queue_delay, tcp_segments,

@@ -81,8 +81,7 @@ async fn accept(
     options: ServerOptions,
     mut shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
 ) -> Result<(), ServeError> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = if options.port.takes_calls() { cores } else { 1 };
+    let threads = if options.port.takes_calls() { quorate_os::cores() } else { 1 };
     let threads = Threads::start("clients", threads, help_before_sleep).map_err(ServeError::Threads)?;
     let mut tasks = JoinSet::new();
     let handshakes = options.tls.clone().map(|acceptor| Arc::new(Handshakes::new(acceptor)));

@@ -51,7 +51,7 @@ impl Default for Config {
             keepalive: Some(Duration::from_secs(300)),
             limits: RequestLimits::default(),
             redirects: false,
-            threads: std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)),
+            threads: quorate_os::cores().div_ceil(2),
             before_sleep: || (),
             while_busy: |_| (),
             tls: None,

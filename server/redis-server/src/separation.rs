@@ -35,8 +35,8 @@ thread_local! {
 pub async fn run_fairly(holder: Arc<Holder>, before_sleep: fn(), mut task: ClientTask) {
     static BUSY_THREADS: OnceLock<Option<Threads>> = OnceLock::new();
     while poll_fn(|context| poll_until_moved(&holder, &mut task, false, context)).await {
-        let cores = || std::thread::available_parallelism().map_or(1, usize::from);
-        let Some(threads) = BUSY_THREADS.get_or_init(|| Threads::start("busy", cores(), before_sleep).ok())
+        let Some(threads) =
+            BUSY_THREADS.get_or_init(|| Threads::start("busy", quorate_os::cores(), before_sleep).ok())
         else {
             return task.await;
         };

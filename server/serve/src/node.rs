@@ -23,6 +23,7 @@ use quorate_saga::driver::HostPattern;
 use quorate_tls::{Acceptor, HTTP, TlsOptions, warn_before_expiry};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -134,6 +135,9 @@ struct Options {
     /// Log requests that take at least this long, with the likely cause [default: 300ms]
     #[arg(long, value_name = "TIME")]
     slow_request: Option<Period<1>>,
+    /// Start threads for this many cores. It does not limit the CPU time [default: the cores that the process may use]
+    #[arg(long, value_name = "N")]
+    cores: Option<NonZero<u8>>,
     #[command(flatten)]
     #[serde(flatten)]
     limits: LimitArgs,
@@ -210,6 +214,12 @@ fn callable_hosts(listed: Option<String>, endpoints: &Endpoints) -> Result<Vec<H
 impl Args {
     /// Runs the node with flags that a command of `program` has read with [`variables::add`].
     pub fn run(self, program: &clap::Command) -> Result<(), Failure> {
+        // The runtime needs this setting, and `go` reports errors in the file.
+        let in_file = || Options::read(self.config.as_ref()?).ok()?.0.cores;
+        if let Some(cores) = self.options.cores.or_else(in_file) {
+            quorate_os::set_cores(cores.into());
+        }
+
         serving::run(self.go(variables::unknown(program))).map_err(|failure| match failure {
             Failure::Usage(error) => Failure::Usage(format!("{error}{}", variables::notes(program, &error))),
             Failure::Stopped(error) => {

@@ -44,8 +44,7 @@ impl OpenFiles {
                 rlimit::Resource::NOFILE.get_soft().map_or(LOW, |limit| usize::try_from(limit).unwrap_or(LOW))
             }
         };
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let files = OpenFiles::divide(limit, nodes, cores, redis_ports);
+        let files = OpenFiles::divide(limit, nodes, quorate_os::cores(), redis_ports);
         if limit < LOW {
             let OpenFiles { clients_max, redis_clients_max, .. } = files;
             tracing::warn!(

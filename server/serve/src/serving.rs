@@ -24,7 +24,8 @@ const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// # Errors
 /// The task's failure, or that the runtime cannot start.
 pub fn run<T>(task: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(no_threads)?;
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let runtime = builder.worker_threads(quorate_os::cores()).enable_all().build().map_err(no_threads)?;
     runtime.block_on(task)
 }
 

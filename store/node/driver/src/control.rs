@@ -109,7 +109,7 @@ async fn write(keyspace: &Keyspace, command: Command) -> Result<Result<(), Strin
 
 /// Runs until it is dropped.
 pub async fn run(node: Handle, seed: u64) {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let cores = quorate_os::cores();
     let options = Options { repair_after: node.repair_after(), index_gap: INDEX_GAP, seed, cores };
     let mut controller = Box::new(Controller::new(node.inner.clock.now(), options));
     let mut in_force = node.inner.in_force.subscribe();

@@ -80,9 +80,8 @@ impl Executors {
     }
 
     fn add(&mut self, kind: LaneKind) {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let mut handles = Vec::new();
-        for lane in Lane::all(cores / CORES_PER_LANE) {
+        for lane in Lane::all(quorate_os::cores() / CORES_PER_LANE) {
             let (executor, handle) = ExecutorThread::new(kind, lane, self.lanes.clone());
             self.members_changed.add_executor(handle.inbox.clone());
             self.all.push(Some(executor));
