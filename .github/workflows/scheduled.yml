@@ -29,6 +29,7 @@ jobs:
           - etcd-diff
           - etcd-programs
           - etcd-suite
+          - gameday none/nothing none/nightly-snapshot none/grow-and-delete none/undo-key killed/nothing disk-full/nothing stale-password/nothing
           - gateway-speed
           - health
           - health --quiet-for 10m

@@ -16,7 +16,7 @@ pub struct Trial {
 }
 
 /// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 34] = [
+pub const INTEROP_TESTS: [Trial; 35] = [
     Trial {
         name: "backup",
         about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
@@ -44,6 +44,10 @@ pub const INTEROP_TESTS: [Trial; 34] = [
     Trial {
         name: "etcd-suite",
         about: "run the tests of an etcd client library against three nodes, in plain text and over TLS",
+    },
+    Trial {
+        name: "gameday",
+        about: "run a procedure on a full cluster with a degraded node: `CONDITION/PROCEDURE`, `--seed N`, `--each`, `--all` or `--list`",
     },
     Trial { name: "gateway-speed", about: "compare `quorate service gateway` with nginx and HAProxy" },
     Trial {

@@ -17,6 +17,7 @@ mod etcd_diff;
 mod etcd_programs;
 mod etcd_suite;
 mod faults;
+mod gameday;
 mod gateway_speed;
 mod healing;
 mod health;
@@ -49,7 +50,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 34] = [
+const COMMANDS: [(&str, Run); 35] = [
     ("backup", backup::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
@@ -57,6 +58,7 @@ const COMMANDS: [(&str, Run); 34] = [
     ("etcd-diff", etcd_diff::run),
     ("etcd-programs", etcd_programs::run),
     ("etcd-suite", etcd_suite::run),
+    ("gameday", gameday::run),
     ("gateway-speed", gateway_speed::run),
     ("healing", healing::run),
     ("health", health::run),

@@ -1,0 +1,189 @@
+"""The reference cluster. It is filled once, and each run starts from a copy."""
+
+import contextlib
+import hashlib
+import itertools
+import os
+import random
+import shutil
+import time
+from pathlib import Path
+
+import quorate
+import redis
+from machine import MEMORY_BYTES, Failed, Machine, run, until
+
+MEMBERS = 5
+# The share of `memory-limit` that the data takes on the fullest node, and the part of it that all nodes have.
+FULL = 0.7
+FULL_EVERYWHERE = 0.35
+# The filling ends earlier if a whole node takes this share. At 95 %, the cluster would not be healthy.
+RESIDENT_MAX = 0.85
+VALUE_BYTES = 20_000
+PASSWORD = "a-password-for-applications"
+
+# Nodes remember the path of their backup, so each run uses the same one.
+LIVE = Path("live").absolute()
+TEMPLATE = Path("template").absolute()
+
+SETUP = f"""
+quorate keyspace create bank --data redis --shards 4 --replicas 3
+quorate keyspace create pages --data redis --level sequential --quota-bytes 16mb --eviction allkeys-lru
+quorate keyspace create sessions --data redis --level causal --local-conditions
+quorate keyspace create team --quota-bytes 100mb
+quorate keyspace create team-jobs --data redis --quota-bytes 100mb
+quorate user create shop:{PASSWORD} --role root
+quorate user create bank:{PASSWORD} --home bank --owner
+quorate user create pages:{PASSWORD} --home pages --owner
+quorate user create sessions:{PASSWORD} --home sessions --owner
+quorate user create team:{PASSWORD} --home team --home team-jobs --owner
+quorate role create lists
+quorate role grant lists readwrite --prefix list:
+quorate user create lists:{PASSWORD} --role lists
+quorate role create settings
+quorate role grant settings readwrite --prefix settings/
+quorate user create settings:{PASSWORD} --role settings
+"""
+
+
+def value_of(key):
+    """Values follow from their keys, so that an audit needs no copy. They cannot be compressed."""
+    return random.Random(key).randbytes(VALUE_BYTES)
+
+
+class Cluster:
+    """The machines, and the operator's computer with the directory from `quorate init`."""
+
+    def __init__(self, logs):
+        shutil.rmtree(LIVE, ignore_errors=True)
+        LIVE.mkdir()
+        self.logs = logs
+        self.files = LIVE / "quorate-cluster"
+        self.ca_file = str(self.files / "ca.pem")
+        self.machines = [Machine(number, LIVE, logs) for number in range(1, MEMBERS + 1)]
+        # The passwords that the applications use now.
+        self.passwords = {}
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        for machine in self.machines:
+            machine.close()
+
+    def start(self):
+        for machine in self.machines:
+            machine.start()
+        for machine in self.machines:
+            machine.wait_until_ready()
+
+    def operate(self, lines):
+        """Runs commands in a shell that has read client.env, as in the manual."""
+        output = ""
+        for line in lines.strip().splitlines():
+            settings = (self.files / "client.env").read_text().splitlines() if self.files.exists() else []
+            variables = dict(setting.split("=", 1) for setting in settings if not setting.startswith("#"))
+            with (self.logs / "operator.log").open("a") as log:
+                print(time.strftime("%T"), "$", line.strip(), file=log, flush=True)
+                output = run(line.strip(), cwd=LIVE, env={**os.environ, **variables})
+                print(output, file=log)
+        return output
+
+    def install_files(self, machine):
+        shutil.copytree(self.files / machine.name, machine.etc, dirs_exist_ok=True)
+
+    def serving(self):
+        return [machine for machine in self.machines if machine.is_in_service]
+
+    def password_of(self, user):
+        if user == "root":
+            return (self.files / "root-password").read_text().strip()
+        return self.passwords.get(user, PASSWORD)
+
+    def redis(self, user, machine=None, timeout_s=30):
+        """A client of one node. It repeats no command, so that each outcome is known."""
+        login = {"username": user, "password": self.password_of(user), "ssl": True, "ssl_ca_certs": self.ca_file}
+        host = (machine or self.serving()[0]).host
+        return redis.Redis(host, **login, protocol=2, socket_timeout=timeout_s, socket_connect_timeout=timeout_s, retry=None)
+
+    def http(self, user, machine=None, **options):
+        hosts = [machine] if machine else self.serving() or self.machines
+        endpoints = ",".join(f"https://{machine.host}:2379" for machine in hosts)
+        return quorate.Client(endpoints, user=user, password=self.password_of(user), cacert=self.ca_file, **options)
+
+    def get(self, path, machine=None):
+        with self.http("root", machine) as client:
+            return client.request("GET", path)
+
+    def most_memory(self, field):
+        """The largest value that a node has for this field of its memory."""
+        return max(self.get("/v1/status", machine)["memory"][field] for machine in self.serving())
+
+    def fullness(self):
+        """The largest share of `memory-limit` that the data of a node takes."""
+        return self.most_memory("data_bytes") / (MEMORY_BYTES * 3 // 4)
+
+    def is_full(self):
+        resident_max = RESIDENT_MAX * self.machines[0].memory_limit()
+        return self.fullness() >= FULL or self.most_memory("resident_bytes") >= resident_max
+
+    def keyspace(self, name):
+        return next(keyspace for keyspace in self.get("/v1/health")["keyspaces"] if keyspace["name"] == name)
+
+
+def fill(cluster, user, is_enough):
+    """Writes the keys `bulk:0` and so on. `bulk:count` has their number."""
+    client = cluster.redis(user)
+
+    def is_written(keys):
+        pipeline = client.pipeline(transaction=False)
+        for key in keys:
+            pipeline.set(key, value_of(key))
+        with contextlib.suppress(redis.RedisError):
+            return pipeline.set("bulk:count", written + len(keys)).execute()
+
+    for written in itertools.count(step=100):
+        if written % 500 == 0 and is_enough(written):
+            return
+        keys = [f"bulk:{number}" for number in range(written, written + 100)]
+        until(f"{user} has written {keys[-1]}", lambda: is_written(keys))
+
+
+def build_template(program):
+    """Creates and fills the cluster, unless the copy is from this program and this file."""
+    stat = Path(program).stat()
+    version = f"{stat.st_size} {stat.st_mtime_ns} {hashlib.sha256(Path(__file__).read_bytes()).hexdigest()}"
+    version_file = TEMPLATE / "version"
+    if version_file.exists() and version_file.read_text() == version:
+        return
+
+    print("filling the reference cluster; this happens once for each program", flush=True)
+    shutil.rmtree(TEMPLATE, ignore_errors=True)
+    (TEMPLATE / "logs").mkdir(parents=True)
+    with Cluster(TEMPLATE / "logs") as cluster:
+        cluster.operate(f"quorate init {' '.join(machine.host for machine in cluster.machines)}")
+        for machine in cluster.machines:
+            cluster.install_files(machine)
+        cluster.start()
+        cluster.operate(SETUP)
+        cluster.operate(f"quorate backup enable '{LIVE}/backup' --timeout 60s")
+
+        fill(cluster, "pages", lambda written: written >= 1000)
+        fill(cluster, "root", lambda _: cluster.fullness() >= FULL_EVERYWHERE)
+        fill(cluster, "bank", lambda _: cluster.is_full())
+        print(f"the data takes {cluster.fullness():.0%} of memory-limit on the fullest node; the goal is {FULL:.0%}")
+
+        for machine in cluster.machines:
+            machine.stop()
+            if machine.deaths:
+                raise Failed(f"while the cluster is filled, {machine.name} {machine.deaths[0]}")
+        run(f"cp -a '{LIVE}' '{TEMPLATE}/live'")
+    version_file.write_text(version)
+
+
+def from_template(logs):
+    """A cluster with the data of the template. It is not started yet."""
+    cluster = Cluster(logs)
+    # Objects of the backup never change, so links are enough.
+    run(f"cd '{TEMPLATE}/live' && cp -a quorate-cluster n? '{LIVE}' && cp -al backup '{LIVE}'")
+    return cluster

@@ -1,0 +1,31 @@
+// BullMQ with a producer and a worker for each node. It reads which flows to add, and prints what has happened, in JSON.
+const { readFileSync } = require('node:fs');
+const { createInterface } = require('node:readline');
+const { FlowProducer, Worker } = require('bullmq');
+
+const [username, password, caFile, ...hosts] = process.argv.slice(2);
+const report = (event) => console.log(JSON.stringify(event));
+const logError = (error) => console.error(new Date().toISOString(), error.message);
+
+const producers = new Map();
+for (const host of hosts) {
+  const connection = { host, username, password, tls: { ca: readFileSync(caFile) } };
+  producers.set(host, new FlowProducer({ connection }).on('error', logError));
+
+  const work = async (job) => {
+    if (job.name === 'parent') report({ completed: job.id });
+  };
+  new Worker('work', work, { connection }).on('error', logError);
+}
+
+createInterface({ input: process.stdin }).on('line', (line) => {
+  const { host, job } = JSON.parse(line);
+  const children = ['first', 'second'].map((name) => ({ name, queueName: 'work' }));
+  producers
+    .get(host)
+    .add({ name: 'parent', queueName: 'work', opts: { jobId: job }, children })
+    .then(
+      () => report({ added: job }),
+      (error) => report({ added: job, error: error.message }),
+    );
+});

@@ -1,0 +1,146 @@
+"""Runs pairs of a condition and a procedure on the reference cluster, and prints the matrix.
+
+examples:
+  cargo xtask gameday none/nothing disk-full/split     these pairs
+  cargo xtask gameday 'killed/*'                       a row
+  cargo xtask gameday --seed 7                         the seed draws a pair and the node
+  cargo xtask gameday --all --part 2/8 --resume        an eighth of all pairs, without those that have run
+"""
+
+import argparse
+import fnmatch
+import itertools
+import json
+import random
+import re
+import resource
+import shutil
+import sys
+import time
+import tomllib
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).parents[4] / "clients/python"))
+
+from cluster import build_template
+from conditions import CONDITIONS
+from machine import Failed, prepare_computer
+from procedures import PROCEDURES
+from verdict import Run
+
+KNOWN = tomllib.loads(Path(__file__).with_name("known.toml").read_text()).get("failure", [])
+RESULTS = Path("results.json")
+MARKS = {"passed": ".", "refused": "r", "known": "k", "FAILED": "F", "FIXED": "!"}
+PAIRS = [
+    f"{condition}/{procedure}"
+    for condition, procedure in itertools.product(CONDITIONS, PROCEDURES)
+    # A procedure adds nothing to the mistake of a client.
+    if CONDITIONS[condition].degrades_node or condition == "none" or procedure == "nothing"
+]
+
+
+def parse_arguments():
+    parser = argparse.ArgumentParser("cargo xtask gameday", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    add = parser.add_argument
+    add("program", help=argparse.SUPPRESS)
+    add("pairs", nargs="*", metavar="CONDITION/PROCEDURE", help="`*` stands for any name")
+    add("--seed", type=int, help="draws the node, and without other arguments also the pair")
+    add("--each", action="store_true", help="each condition and each procedure alone")
+    add("--all", action="store_true", help=f"all {len(PAIRS)} pairs")
+    add("--part", default="1/1", metavar="K/N", help="only this part of the selection")
+    add("--resume", action="store_true", help="keep the results of the last call, and skip its pairs")
+    add("--list", action="store_true", help="print the conditions and procedures")
+    arguments = parser.parse_args()
+
+    if arguments.list:
+        print(f"conditions: {' '.join(CONDITIONS)}\nprocedures: {' '.join(PROCEDURES)}")
+        sys.exit()
+    part = re.fullmatch(r"(\d+)/(\d+)", arguments.part)
+    if not part or not 1 <= int(part[1]) <= int(part[2]):
+        parser.error("--part needs two numbers, as in 2/8")
+
+    patterns = arguments.pairs + ["*"] * arguments.all + ["none/*", "*/nothing"] * arguments.each
+    if not patterns and arguments.seed is None:
+        parser.error("name a pair, or use --seed, --each or --all")
+    for pattern in patterns:
+        if not fnmatch.filter(PAIRS, pattern):
+            parser.error(f"no pair matches {pattern}: --list shows the names")
+
+    pairs = dict.fromkeys(pair for pattern in patterns for pair in fnmatch.filter(PAIRS, pattern))
+    pairs = list(pairs) or [random.Random(arguments.seed).choice(PAIRS)]
+    arguments.pairs = pairs[int(part[1]) - 1 :: int(part[2])]
+    return arguments
+
+
+def judge(pair, symptoms, refusal):
+    """Compares the symptoms with the known failures. Returns the result, and lines that explain it."""
+    listed = [failure for failure in KNOWN if any(fnmatch.fnmatch(pair, pattern) for pattern in failure["pairs"])]
+    new = [symptom for symptom in symptoms if not any(re.search(failure["symptom"], symptom) for failure in listed)]
+    if new:
+        return "FAILED", new
+
+    certain = [failure for failure in listed if not failure.get("sometimes")]
+    gone = [failure for failure in certain if not any(re.search(failure["symptom"], symptom) for symptom in symptoms)]
+    if gone:
+        return "FIXED", [f"remove it from known.toml: {failure['cause']}" for failure in gone]
+    if symptoms:
+        return "known", symptoms
+    return ("refused", [refusal]) if refusal else ("passed", [])
+
+
+def play(pair, seed):
+    logs = Path("logs", pair.replace("/", ".")).absolute()
+    shutil.rmtree(logs, ignore_errors=True)
+    logs.mkdir(parents=True)
+
+    began_at = time.monotonic()
+    run = Run(*pair.split("/"), seed, logs)
+    symptoms = run.play()
+    result, lines = judge(pair, symptoms, run.refusal)
+
+    print(f"{result:8}{time.monotonic() - began_at:4.0f} s  {pair}")
+    for line in lines:
+        print(f"{'':16}{line}")
+    if result.isupper():
+        print(f"{'':16}logs: {logs}\n{'':16}again: cargo xtask gameday {pair}{'' if seed is None else f' --seed {seed}'}")
+    elif not symptoms:
+        shutil.rmtree(logs)
+    return result
+
+
+def print_matrix(results):
+    print()
+    for column, procedure in enumerate(PROCEDURES):
+        print(f"{'':21}{'| ' * column}{procedure}")
+    for condition in CONDITIONS:
+        marks = [MARKS.get(results.get(f"{condition}/{procedure}"), " ") for procedure in PROCEDURES]
+        if set(marks) != {" "}:
+            print(f"{condition:21}{' '.join(marks)}".rstrip())
+    print("\n" + "   ".join(f"{mark} {result}" for result, mark in MARKS.items()))
+
+
+def main():
+    arguments = parse_arguments()
+    for failure in KNOWN:
+        assert all(fnmatch.filter(PAIRS, pattern) for pattern in failure["pairs"]), f"no such pair: {failure}"
+
+    # A condition leaks thousands of connections.
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    prepare_computer(arguments.program)
+    build_template(arguments.program)
+
+    results = json.loads(RESULTS.read_text()) if arguments.resume and RESULTS.exists() else {}
+    for pair in arguments.pairs:
+        if pair not in results:
+            results[pair] = play(pair, arguments.seed)
+            RESULTS.write_text(json.dumps(results, indent=2))
+
+    print_matrix(results)
+    return any(result.isupper() for result in results.values())
+
+
+try:
+    sys.exit(main())
+except Failed as error:
+    sys.exit(f"cannot set up the reference cluster: {error}")

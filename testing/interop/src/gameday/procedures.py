@@ -1,0 +1,185 @@
+"""The procedures, with the commands of the manual. Each one checks its result, and raises `Failed` if it cannot end."""
+
+import datetime
+import itertools
+import time
+from dataclasses import dataclass
+from typing import Callable
+
+import redis
+from cluster import LIVE, MEMBERS, value_of
+from machine import Failed, Machine, unit_command, until
+
+PROCEDURES = {}
+# The commands that tell an operator not to begin.
+NOT_HEALTHY = r"^`quorate status( --check)?` fails"
+NO_ROOM = r"has room for"
+
+
+@dataclass
+class Procedure:
+    apply: Callable
+    # The refusal that is right while a node is degraded, and the one that is right even without a condition.
+    refusal_if_degraded: str | None
+    refusal: str | None
+    # The errors that applications must expect meanwhile.
+    errors: str | None
+
+
+class Lost(Exception):
+    """A procedure has reported success, but the data is wrong."""
+
+
+def procedure(refusal_if_degraded=None, refusal=None, errors=None):
+    def add(function):
+        PROCEDURES[function.__name__.replace("_", "-")] = Procedure(function, refusal_if_degraded, refusal, errors)
+
+    return add
+
+
+def expect_values(client, keys):
+    wrong = [key for key in keys if client.get(key) != value_of(key)]
+    if wrong:
+        raise Lost(f"{len(wrong)} of {len(keys)} keys are missing or wrong, such as {wrong[0]}")
+
+
+def init(cluster, machines, *options):
+    lists = "quorate-cluster/client.env quorate-cluster/*/client.env quorate-cluster/monitoring/prometheus.yml"
+    hosts = [machine.host for machine in machines]
+    cluster.operate(f"rm {lists} && quorate init {' '.join([*hosts, *options])}")
+
+
+def undo(cluster, keyspace, user, keys, selection):
+    """Deletes keys by mistake, and goes back to the moment before."""
+    client = cluster.redis(user)
+    time.sleep(1)
+    moment = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
+    time.sleep(1)
+    client.delete(*keys)
+    try:
+        cluster.operate(f"quorate backup restore {keyspace} --at {moment} --in-place {selection} --yes")
+    except Failed:
+        # The mistake is this procedure's own, so the final audit must not find it.
+        for key in keys:
+            client.set(key, value_of(key))
+        raise
+    expect_values(client, keys)
+
+
+@procedure()
+def nothing(cluster):
+    pass
+
+
+@procedure()
+def nightly_snapshot(cluster):
+    machine = cluster.serving()[0]
+    save = unit_command(cluster.files / "backup/quorate-backup.service", "ExecStart")
+    machine.ssh(f"set -a; . /etc/quorate/client.env; {save}")
+
+
+@procedure(refusal_if_degraded=NOT_HEALTHY)
+def rolling_restart(cluster):
+    cluster.operate("quorate status --check")
+    for machine in cluster.machines:
+        machine.stop()
+        machine.start()
+        machine.wait_until_ready()
+
+
+@procedure(refusal_if_degraded=NOT_HEALTHY)
+def replace_disks(cluster):
+    cluster.operate("quorate status --check")
+    for machine in cluster.machines:
+        machine.stop()
+        machine.wipe_disk()
+        machine.start()
+        machine.wait_until_ready()
+
+
+@procedure(refusal_if_degraded=r"does not respond|is down|quorum")
+def add_and_remove(cluster):
+    new = Machine(MEMBERS + 1, LIVE, cluster.logs)
+    cluster.machines.append(new)
+    init(cluster, cluster.machines)
+    cluster.operate(f"quorate member add http://{new.host}:2380")
+    cluster.install_files(new)
+    new.start()
+    new.wait_until_ready()
+
+    new.is_in_service = False
+    cluster.operate(f"quorate member remove {new.name} --yes")
+    until(f"{new.name} has stopped", lambda: new.process.poll() == 0)
+    new.stop()
+
+
+@procedure()
+def undo_key(cluster):
+    undo(cluster, "redis", "root", ["bulk:1234"], "--prefix bulk:1234")
+
+
+@procedure()
+def undo_prefix(cluster):
+    undo(cluster, "redis", "root", [f"bulk:12{number}" for number in range(100)], "--prefix bulk:12")
+
+
+@procedure()
+def undo_keyspace(cluster):
+    undo(cluster, "bank", "bank", [f"bulk:{number}" for number in range(100)], "")
+
+
+@procedure(refusal_if_degraded=r"does not respond|is down")
+def split(cluster):
+    cluster.operate("quorate keyspace split bank --shards 8 --timeout 120s")
+    until("the keyspace has 8 shards", lambda: len(cluster.keyspace("bank")["shards"]) == 8)
+
+
+@procedure(refusal_if_degraded=r"does not respond|is down", refusal=NO_ROOM)
+def convert(cluster):
+    cluster.operate("quorate keyspace alter sessions --level linearizable --unset writes --unset local_conditions --yes")
+
+
+@procedure(refusal=NO_ROOM)
+def import_dump(cluster):
+    cluster.operate("""
+        quorate snapshot save pages.rdb --keyspace pages
+        quorate keyspace create imported --data redis
+        quorate import pages.rdb --keyspace imported
+        quorate keyspace delete imported --keep 0s --yes
+    """)
+
+
+@procedure()
+def rotate_password(cluster):
+    """Deploying the new password takes the application half a minute."""
+    cluster.operate("quorate user passwd settings:the-next-password")
+    time.sleep(30)
+    cluster.passwords["settings"] = "the-next-password"
+
+
+@procedure()
+def renew_certificates(cluster):
+    init(cluster, cluster.machines, "--renew")
+    for machine in cluster.machines:
+        cluster.install_files(machine)
+
+
+@procedure(errors=r"OutOfMemory|OOM")
+def grow_and_delete(cluster):
+    """Writes through each node in turn, so also through those without a replica of the key."""
+    clients = itertools.cycle([cluster.redis("bank", machine) for machine in cluster.serving()])
+    batches = []
+    try:
+        # More than any node can hold.
+        for first in range(0, 50_000, 20):
+            batches.append([f"more:{number}" for number in range(first, first + 20)])
+            pipeline = next(clients).pipeline(transaction=False)
+            for key in batches[-1]:
+                pipeline.set(key, value_of(key))
+            pipeline.execute()
+        raise Failed("the cluster refuses no write")
+    except redis.OutOfMemoryError:
+        pass
+    finally:
+        for batch in batches:
+            next(clients).delete(*batch)

@@ -1,0 +1,183 @@
+"""One run: a condition, a procedure, and the same six rules for all pairs."""
+
+import random
+import re
+import threading
+import time
+
+import cluster as reference
+from applications import ERRORS, Load
+from conditions import CONDITIONS, repeating
+from machine import Failed, until
+from procedures import PROCEDURES, Lost, expect_values
+
+# How long the cluster may take to notice a condition.
+GRACE_S = 15
+# A client that gets only errors for this long has an outage. Single errors can come from a busy computer.
+OUTAGE_S = 12
+# Advice that changes nothing. The rest would end the condition, or give up data.
+READING_ADVICE = r"curl |quorate (status|\S+ (list|show|status))\b(?!.*--follow)"
+
+
+class Run:
+    """`symptoms` are the broken rules. Each begins with the name of its rule."""
+
+    def __init__(self, condition, procedure, seed, logs):
+        self.condition = CONDITIONS[condition]
+        self.procedure = PROCEDURES[procedure]
+        self.seed = seed
+        self.logs = logs
+        self.symptoms = {}
+        self.refusal = None
+        self.cluster = self.load = self.degraded = None
+        # Errors before this time are no outage.
+        self.counts_from = 0
+        self.tried_advice = set()
+        self.lock = threading.Lock()
+
+    def report(self, rule, subject, details=""):
+        """Keeps the first symptom for each rule and subject."""
+        with self.lock:
+            self.symptoms.setdefault((rule, subject), f"{rule}: {subject} {details}".strip())
+
+    def play(self):
+        with reference.from_template(self.logs) as self.cluster:
+            try:
+                self.cluster.start()
+                with Load(self.cluster) as self.load:
+                    self.wait_until_normal()
+                    self.disturb()
+                    self.recover()
+                    self.audit()
+            except ERRORS as error:
+                self.report("broken", "the run cannot continue:", str(error))
+            self.check_deaths()
+        return list(self.symptoms.values())
+
+    def choose_machine(self):
+        """Without a seed, it is the one whose trouble costs most: the leader of the keyspace `redis`."""
+        if self.seed is not None:
+            return random.Random(self.seed).choice(self.cluster.machines)
+        leader = self.cluster.keyspace("redis")["shards"][0]["leader"]
+        return next(machine for machine in self.cluster.machines if machine.name == leader)
+
+    def disturb(self):
+        self.degraded = machine = self.choose_machine()
+        machine.is_in_service = not self.condition.degrades_node
+        with self.condition.apply(self.cluster, machine):
+            began_at = time.monotonic()
+            time.sleep(GRACE_S if self.condition.degrades_node else 0)
+
+            self.counts_from = time.monotonic()
+            with repeating(self.observe):
+                self.run_procedure()
+                # An outage that the procedure leaves behind must have time to show.
+                time.sleep(max(began_at + self.condition.seconds - time.monotonic(), OUTAGE_S + 3))
+
+    def run_procedure(self):
+        """Rule 4: a procedure ends, or refuses as its table expects."""
+        expected = [self.procedure.refusal, self.condition.degrades_node and self.procedure.refusal_if_degraded]
+        try:
+            self.procedure.apply(self.cluster)
+        except Lost as error:
+            self.report("lost", "after the procedure,", str(error))
+        except ERRORS as error:
+            if any(pattern and re.search(pattern, str(error)) for pattern in expected):
+                self.refusal = str(error)
+            else:
+                self.report("procedure", str(error))
+
+    def observe(self):
+        """Rules 3 and 5: the clients of the other nodes are served, and health tells the truth."""
+        time.sleep(2)
+        failing = [client for client in self.load.clients if self.outage_s(client) >= OUTAGE_S]
+        for client in failing:
+            is_expected = self.procedure.errors and re.search(self.procedure.errors, client.error)
+            if not is_expected and client.application.user != self.condition.culprit:
+                self.report("outage", client.application.name, f"on {client.machine.name}: {client.error}")
+
+        try:
+            findings = self.cluster.get("/v1/health")["findings"]
+        except ERRORS as error:
+            return self.report("health", "does not respond:", str(error))
+
+        is_fine = all(finding["severity"] == "note" for finding in findings)
+        # A finding may take some time longer than the outage.
+        overdue = [client for client in failing if self.outage_s(client) >= 2 * OUTAGE_S]
+        if is_fine and overdue:
+            self.report("health", "is fine while an application fails:", overdue[0].error)
+        for finding in findings:
+            self.follow_advice(finding)
+
+    def outage_s(self, client):
+        since = client.failing_since
+        return time.monotonic() - max(since, self.counts_from) if since and client.machine.is_in_service else 0
+
+    def follow_advice(self, finding):
+        for line in finding["fix"].splitlines():
+            command = line.partition("#")[0].strip()
+            if command in self.tried_advice or not re.match(READING_ADVICE, command):
+                continue
+            self.tried_advice.add(command)
+
+            try:
+                self.cluster.operate(command.replace("NODE", self.cluster.serving()[0].host))
+            except Failed as error:
+                # `status` exits with 1 for a critical finding.
+                if not command.startswith("quorate status"):
+                    self.report("advice", finding["kind"], str(error))
+
+    def recover(self):
+        """Rule 6: all returns to normal."""
+        try:
+            self.degraded.wait_until_ready()
+            self.wait_until_normal()
+        except Failed as error:
+            self.report("recovery", str(error))
+
+    def wait_until_normal(self):
+        began_at = time.monotonic()
+        try:
+            until("all is normal", lambda: not self.abnormal_since(began_at))
+        except Failed as error:
+            raise Failed(f"{error}: {self.abnormal_since(began_at)}") from None
+
+    def abnormal_since(self, moment):
+        """What is not normal yet, or `None`."""
+        for application in self.load.applications:
+            if application.process and application.process.poll() is not None:
+                raise Failed(f"the program of {application.name} has ended: see its log")
+        for client in self.load.unserved_since(moment):
+            return f"{client.application.name} fails on {client.machine.name}: {client.error}"
+
+        time.sleep(1)
+        try:
+            findings = self.cluster.get("/v1/health")["findings"]
+        except ERRORS as error:
+            return f"health does not respond: {error}"
+        problems = [f"{finding['kind']}: {finding['problem']}" for finding in findings if finding["severity"] != "note"]
+        return " ".join(problems) or None
+
+    def audit(self):
+        """Rule 1: nothing is lost."""
+        self.load.stop()
+        for application in self.load.applications:
+            for violation in [*application.violations, *application.audit()]:
+                self.report("lost", application.name, violation)
+
+        for user in "root", "bank":
+            client = self.cluster.redis(user)
+            keys = [f"bulk:{number}" for number in range(int(client.get("bulk:count") or 1))]
+            found = client.exists(*keys)
+            try:
+                if found < len(keys):
+                    raise Lost(f"{len(keys) - found} of {len(keys)} keys are missing")
+                expect_values(client, random.sample(keys, 50))
+            except Lost as error:
+                self.report("lost", f"the data of {user}:", str(error))
+
+    def check_deaths(self):
+        """Rule 2: no node dies unless the run has killed it."""
+        for machine in self.cluster.machines:
+            for death in machine.deaths:
+                self.report("death", machine.name, death)
