@@ -214,13 +214,7 @@ fn callable_hosts(listed: Option<String>, endpoints: &Endpoints) -> Result<Vec<H
 impl Args {
     /// Runs the node with flags that a command of `program` has read with [`variables::add`].
     pub fn run(self, program: &clap::Command) -> Result<(), Failure> {
-        // The runtime needs this setting, and `go` reports errors in the file.
-        let in_file = || Options::read(self.config.as_ref()?).ok()?.0.cores;
-        if let Some(cores) = self.options.cores.or_else(in_file) {
-            quorate_os::set_cores(cores.into());
-        }
-
-        serving::run(self.go(variables::unknown(program))).map_err(|failure| match failure {
+        self.serve(variables::unknown(program)).map_err(|failure| match failure {
             Failure::Usage(error) => Failure::Usage(format!("{error}{}", variables::notes(program, &error))),
             Failure::Stopped(error) => {
                 Failure::Stopped(format!("{error}{}", variables::notes(program, &error)))
@@ -230,9 +224,23 @@ impl Args {
     }
 
     /// Runs until it receives a signal to stop. Fails if the node cannot start or has to stop.
-    pub(crate) async fn go(mut self, unknown_variables: Vec<String>) -> Result<(), Failure> {
+    pub(crate) fn serve(mut self, unknown_variables: Vec<String>) -> Result<(), Failure> {
+        // The file comes before the runtime, whose threads depend on a setting.
         let check_settings = self.settings_check();
         let declarations = self.read_file()?;
+        if let Some(cores) = self.options.cores {
+            quorate_os::set_cores(cores.into());
+        }
+
+        serving::run(self.go(declarations, check_settings, unknown_variables))
+    }
+
+    async fn go(
+        mut self,
+        declarations: Declarations,
+        check_settings: impl Fn() -> Result<(), String> + Send + 'static,
+        unknown_variables: Vec<String>,
+    ) -> Result<(), Failure> {
         self.options.log.start("info")?;
         log_notices(&unknown_variables);
         let traces = self.options.traces.start()?;

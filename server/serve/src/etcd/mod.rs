@@ -55,7 +55,7 @@ impl Args {
             .map_err(|error| Failure::Usage(error.to_string().trim_end().to_owned()))?;
         let args =
             node::Args::from_arg_matches(&matches).map_err(|error| Failure::Usage(error.to_string()))?;
-        crate::serving::run(args.go(Vec::new()))
+        args.serve(Vec::new())
     }
 }
 
