@@ -215,7 +215,7 @@ impl InMemorySession {
             match inner.evaluate(command) {
                 Outcome::Reply(reply) => replies.push(reply),
                 Outcome::WouldBlock { .. } if inner.waiting.claim(now(), command) => {
-                    replies.push(Reply::Null)
+                    replies.push(Reply::Null);
                 }
                 Outcome::WouldBlock { timeout_ms } => {
                     let Inner { dataset, waiting, .. } = &mut *inner;
