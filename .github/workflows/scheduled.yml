@@ -29,7 +29,8 @@ jobs:
           - etcd-diff
           - etcd-programs
           - etcd-suite
-          - gameday none/nothing none/nightly-snapshot none/grow-and-delete none/undo-key killed/nothing disk-full/nothing stale-password/nothing
+          - gameday none/nothing none/nightly-snapshot none/rolling-restart none/undo-key none/rotate-password none/grow-and-delete
+          - gameday killed/nothing disk-full/nothing disk-unmounted/nothing drops-large-packets/nothing leaked-connections/nothing stale-password/nothing
           - gateway-speed
           - health
           - health --quiet-for 10m
