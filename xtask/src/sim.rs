@@ -1,8 +1,9 @@
 //! Simulations for developers and CI.
 
 use crate::binary;
-use crate::steps::{SMOKE_SEEDS, cargo, find_bugs, smoke};
+use crate::steps::{self, SMOKE, SMOKE_SEEDS, cargo, find_bugs};
 use std::path::Path;
+use std::process::Command;
 
 /// About a night on a small machine.
 const NIGHTLY_SEEDS: &str = "0..50000";
@@ -14,7 +15,7 @@ const NIGHTLY_SEEDS: &str = "0..50000";
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
     if has("--smoke") {
-        return smoke(&binary::build_optimized(root, "release")?);
+        return steps::run(Command::new(binary::build_optimized(root, "release")?).args(SMOKE));
     }
     if has("--all-bugs") {
         return find_bugs(root);

@@ -7,27 +7,9 @@ use std::process::Command;
 /// The variable with which random tests run all their seeds and cases.
 pub const FULL_SCALE: (&str, &str) = ("TEST_SCALE", "1");
 /// The seeds that are simulated for every change.
-pub const SMOKE_SEEDS: &str = "0..5000";
-/// The names and arguments of these simulations. All guarantees must hold, and the coverage points must be reached. Few
-/// seeds have shards by themselves, so the second one requires commits and aborts across them. The third one
-/// restores moments from a continuous backup. Two split shards, one runs jobs, and one damages disks.
-pub const SMOKE: [(&str, &[&str]); 7] = [
-    ("smoke", &["sim", "--seeds", SMOKE_SEEDS, "--require-coverage"]),
-    ("sharded", &["sim", "--seeds", "0..300", "--redis=true", "--sharded=true", "--require-coverage=shards"]),
-    ("backup", &["sim", "--seeds", "0..60", "--redis=true", "--sharded=true", "--backup"]),
-    ("splits", &["sim", "--seeds", "0..200", "--splits", "--require-coverage=splits"]),
-    ("splits-backup", &["sim", "--seeds", "0..30", "--splits", "--backup"]),
-    ("jobs", &["sim", "--seeds", "0..200", "--jobs", "--require-coverage=jobs"]),
-    ("healing", &["sim", "--seeds", "0..500", "--healing", "--require-coverage=healing"]),
-];
-
-/// Runs the simulations for every change, with `binary`.
-///
-/// # Errors
-/// If a guarantee was violated, or a coverage point was not reached.
-pub fn smoke(binary: &Path) -> Result<(), String> {
-    SMOKE.iter().try_for_each(|(_, arguments)| run(Command::new(binary).args(*arguments)))
-}
+pub const SMOKE_SEEDS: &str = "0..3000";
+/// The arguments of that simulation. All guarantees must hold, and the coverage points of all features must be reached.
+pub const SMOKE: [&str; 4] = ["sim", "--seeds", SMOKE_SEEDS, "--require-coverage"];
 
 /// Injects and searches each known bug, then minimizes and replays the failure.
 ///

@@ -4,6 +4,9 @@
 //! it reaches a [`CoveragePoint`]. After the run, the caller can read which points were reached. **Invariant:** no
 //! decision depends on coverage points. They are counted for each thread, because a simulation runs in one thread. On
 //! all other threads, a point costs one branch.
+//!
+//! Campaigns must reach the points in [`coverage_points!`](crate::coverage_points). A point that only one saved
+//! scenario must reach is written in place, with [`reach!`](crate::reach).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,6 +26,19 @@ macro_rules! coverage_points {
     };
 }
 
+/// Reaches the coverage point that a saved scenario names: `reach!("raft: a vote came late", if is_late)`.
+///
+/// Only a simulation evaluates the condition, so it must have no effects.
+#[macro_export]
+macro_rules! reach {
+    ($about:literal) => {
+        $crate::CoveragePoint($about).reach()
+    };
+    ($about:literal, if $condition:expr) => {
+        $crate::CoveragePoint($about).reach_if(|| $condition)
+    };
+}
+
 thread_local! {
     static IS_COUNTING: Cell<bool> = const { Cell::new(false) };
     static REACHED: RefCell<BTreeMap<&'static str, u64>> = const { RefCell::new(BTreeMap::new()) };
@@ -33,6 +49,14 @@ impl CoveragePoint {
     #[inline]
     pub fn reach(self) {
         if IS_COUNTING.get() {
+            self.count();
+        }
+    }
+
+    /// As [`Self::reach`], if the condition holds. Other threads do not evaluate it.
+    #[inline]
+    pub fn reach_if(self, condition: impl FnOnce() -> bool) {
+        if IS_COUNTING.get() && condition() {
             self.count();
         }
     }
@@ -60,7 +84,8 @@ mod tests {
         point.reach();
         assert!(take_reached().is_empty(), "nothing was counted before");
         point.reach();
-        point.reach();
+        reach!("test: something rare", if point.0.starts_with("test"));
+        reach!("test: something rare", if point.0.is_empty());
         assert_eq!(take_reached().get(point.0), Some(&2));
         assert!(take_reached().is_empty());
     }

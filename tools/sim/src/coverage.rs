@@ -1,5 +1,6 @@
 //! The rare situations that a campaign must reach.
 
+use crate::draw::Feature;
 use quorate_types::CoveragePoint;
 
 /// The coverage points of the simulator and of all crates that it runs.
@@ -65,42 +66,20 @@ pub const RARE: [&str; 20] = [
     "members: a learner was removed",
 ];
 
-/// Coverage points that need a sharded keyspace with leaders. Few seeds have one, so a campaign with only such
-/// keyspaces requires them.
-pub fn of_shards() -> impl Iterator<Item = &'static str> {
-    let of_nodes = [
-        "node: a cross-shard transaction began again because a key was locked",
-        "node: a shard queried the outcome of a transaction that it had prepared",
-        "node: a backup read the rows of a shard as they were at its barrier",
-    ];
-    quorate_router::COVERAGE_POINTS
-        .iter()
-        .map(|point| point.0)
-        .filter(|name| !needs_splits(name))
-        .chain(of_nodes)
-}
-
-/// Whether only a campaign with splits reaches this coverage point.
+/// The feature that a run needs to reach this coverage point.
 #[must_use]
-pub fn needs_splits(name: &str) -> bool {
-    name.starts_with("split: ")
-}
-
-/// Whether only a campaign with healing disks reaches this coverage point.
-#[must_use]
-pub fn needs_healing(name: &str) -> bool {
-    name.starts_with("healing: ")
-}
-
-/// Whether only a campaign with jobs reaches this coverage point.
-#[must_use]
-pub fn needs_jobs(name: &str) -> bool {
-    name.starts_with("job: ") || name.starts_with("fence: ")
+pub fn needed_feature(name: &str) -> Option<Feature> {
+    match name.split_once(": ")?.0 {
+        "split" => Some(Feature::Splits),
+        "healing" => Some(Feature::Healing),
+        "job" | "fence" => Some(Feature::Jobs),
+        _ => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{BEYOND, COVERAGE_POINTS, RARE, of_shards};
+    use super::{BEYOND, COVERAGE_POINTS, RARE};
     use std::collections::BTreeSet;
 
     #[test]
@@ -115,7 +94,6 @@ mod tests {
     fn all_exceptions_exist() {
         let names: BTreeSet<&str> =
             COVERAGE_POINTS.iter().flat_map(|list| list.iter().map(|point| point.0)).collect();
-        assert!(of_shards().all(|name| names.contains(name)));
         let excused = BEYOND.iter().chain(&RARE);
         assert!(excused.clone().all(|name| names.contains(name)));
         assert_eq!(excused.collect::<BTreeSet<_>>().len(), BEYOND.len() + RARE.len());

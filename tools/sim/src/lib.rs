@@ -51,9 +51,7 @@ pub mod trace;
 pub mod violation;
 mod world;
 
-pub use coverage::{
-    BEYOND, COVERAGE_POINTS, RARE, needs_healing, needs_jobs, needs_splits, of_shards as coverage_of_shards,
-};
+pub use coverage::{BEYOND, COVERAGE_POINTS, RARE, needed_feature};
 pub use outcome::{Counts, Outcome};
 pub use run::run;
 pub use scenario::Scenario;

@@ -67,7 +67,7 @@ fn guarantees_hold_while_keyspaces_change() {
     for seed in seeds(8) {
         let redis = Some(seed % 2 == 0);
         let leaderless = Some(seed % 2 == 1);
-        let options = DrawOptions { redis, leaderless, catalog: Some(true), ..DrawOptions::default() };
+        let options = DrawOptions { redis, leaderless, catalog: Some(true), ..DrawOptions::with([]) };
         let scenario = draw(seed, &DrawOptions { nodes: Some(3), faulty_ms: Some(1_500), ..options });
         assert!(!scenario.catalog.is_empty());
         assert_eq!(Scenario::from_toml(&scenario.to_toml()).as_ref(), Ok(&scenario));

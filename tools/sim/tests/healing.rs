@@ -1,34 +1,36 @@
 //! Disks that are damaged, emptied, rolled back and cloned.
 
-use quorate_sim::draw::{DrawOptions, draw};
-use quorate_sim::{bugs, run};
+#[cfg(feature = "injected-bugs")]
+use quorate_sim::bugs;
+use quorate_sim::draw::{DrawOptions, Feature, draw};
+use quorate_sim::run;
 use quorate_types::Bug;
 
-/// Each bug, and a seed that has found it.
-pub const BUGS: [(Bug, u64); 7] = [
-    (bugs::SHORTENED_LOG_VOTES, 830),
-    (bugs::DAMAGED_NEVER_LEADS, 6),
-    (bugs::LOST_VOTES_REUSED, 5),
-    (bugs::DOUBTFUL_BATCH_DROPPED, 10),
-    (bugs::DAMAGED_REPLICA_SERVES, 124),
-    (bugs::SECOND_PROCESS_ACCEPTED, 10),
-    (bugs::OLDER_DISK_ACCEPTED, 9),
+#[cfg(feature = "injected-bugs")]
+pub const BUGS: [Bug; 7] = [
+    bugs::SHORTENED_LOG_VOTES,
+    bugs::DAMAGED_NEVER_LEADS,
+    bugs::LOST_VOTES_REUSED,
+    bugs::DOUBTFUL_BATCH_DROPPED,
+    bugs::DAMAGED_REPLICA_SERVES,
+    bugs::SECOND_PROCESS_ACCEPTED,
+    bugs::OLDER_DISK_ACCEPTED,
 ];
 
 fn heals(seed: u64, bug: Option<Bug>) -> bool {
-    let mut scenario = draw(seed, &DrawOptions { healing: true, ..DrawOptions::default() });
+    let mut scenario = draw(seed, &DrawOptions::with([Feature::Healing]));
     scenario.bug = bug.map(|bug| bug.name().to_owned());
     run(&scenario, false).violation.is_none()
 }
 
+#[cfg(feature = "injected-bugs")]
 #[test]
 #[ignore = "slow"]
 fn each_rule_holds_and_its_bug_is_found() {
-    for (bug, mut seed) in BUGS {
-        if quorate_types::bug::ARE_BUILT_IN {
-            let found = [seed].into_iter().chain(0..4000).find(|seed| !heals(*seed, Some(bug)));
-            seed = found.unwrap_or_else(|| panic!("no seed finds {}", bug.name()));
-        }
+    for bug in BUGS {
+        let found =
+            crate::search::find_seed(bug.name(), 0..4000, |seed| (!heals(seed, Some(bug))).then_some(()));
+        let (seed, ()) = found.unwrap_or_else(|| panic!("no seed finds {}", bug.name()));
         assert!(heals(seed, None), "quorate sim --healing --seed {seed}");
     }
 }
@@ -44,5 +46,5 @@ fn seeds_that_have_found_faults_heal() {
 
 #[test]
 fn a_lost_write_before_a_damaged_batch_is_noticed() {
-    assert_eq!(run(&draw(11_119, &DrawOptions::default()), false).violation, None);
+    assert_eq!(run(&draw(11_119, &DrawOptions::with([])), false).violation, None);
 }

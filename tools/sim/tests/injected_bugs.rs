@@ -1,18 +1,17 @@
 //! Tests that the simulator finds every known bug. This proves that a campaign without violations means something.
 //!
-//! Only for builds with bug injection (`--features injected-bugs`). By default, each bug runs with the seed that found
-//! it last (`tests/injected_bugs.txt`). If the code has changed so much that this seed no longer finds it, the test
-//! searches for another one.
+//! Only for builds with bug injection (`--features injected-bugs`). Each bug first runs with the seed that
+//! found it last.
 //!
-//! `cargo xtask sim --all-bugs` searches for all bugs from seed 0, minimizes and replays the scenarios, prints a
-//! table of the results, and writes the seeds if `UPDATE=1` is set. `BUGS_FROM_SEED=10000` starts at
+//! `cargo xtask sim --all-bugs` searches for all bugs from seed 0, minimizes and replays the scenarios, and prints a
+//! table of the results. `BUGS_FROM_SEED=10000` starts at
 //! that seed instead of 0: a limit that holds for several starts is not just luck. `BUG=vote-twice` searches for a
 //! single bug.
 
 #![cfg(feature = "injected-bugs")]
 
 use quorate_sim::bugs;
-use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
+use quorate_sim::draw::{DrawOptions, FaultClass, Feature, Workload, draw};
 use quorate_sim::scenario::Scenario;
 use quorate_sim::shrink::{self, Options};
 use quorate_sim::{Invariant, run};
@@ -33,9 +32,7 @@ struct Hunt {
     leaderless: bool,
     sharded: bool,
     broken_link: bool,
-    backup: bool,
-    splits: bool,
-    jobs: bool,
+    feature: Option<Feature>,
     stale_reads: bool,
     catalog: bool,
     faults: &'static [FaultClass],
@@ -53,9 +50,7 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
         leaderless: false,
         sharded: false,
         broken_link: false,
-        backup: false,
-        splits: false,
-        jobs: false,
+        feature: None,
         stale_reads: false,
         catalog: false,
         faults: &[],
@@ -64,11 +59,11 @@ const fn anywhere(bug: Bug, seeds: u64) -> Hunt {
 }
 
 const fn in_splits(bug: Bug, seeds: u64) -> Hunt {
-    Hunt { splits: true, sharded: true, ..on_redis(bug, seeds) }
+    Hunt { feature: Some(Feature::Splits), sharded: true, ..on_redis(bug, seeds) }
 }
 
 const fn in_jobs(bug: Bug, seeds: u64, workloads: &'static [Workload]) -> Hunt {
-    Hunt { jobs: true, nodes: Some(3), workloads, ..on_redis(bug, seeds) }
+    Hunt { feature: Some(Feature::Jobs), nodes: Some(3), workloads, ..on_redis(bug, seeds) }
 }
 
 const fn on_redis(bug: Bug, seeds: u64) -> Hunt {
@@ -106,7 +101,7 @@ const fn on_placed_groups(bug: Bug, seeds: u64) -> Hunt {
 }
 
 const fn with_backup(bug: Bug, seeds: u64) -> Hunt {
-    Hunt { backup: true, ..cross_shard(bug, seeds) }
+    Hunt { feature: Some(Feature::Backup), ..cross_shard(bug, seeds) }
 }
 
 const fn with_stale_reads(bug: Bug, seeds: u64) -> Hunt {
@@ -439,15 +434,6 @@ impl Size {
     }
 }
 
-/// The seeds that found the bugs last. Each line contains a name and a seed.
-const SEEDS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/injected_bugs.txt");
-
-fn known_seed(bug: Bug) -> Option<u64> {
-    let text = std::fs::read_to_string(SEEDS).expect("the known seeds");
-    let line = text.lines().find_map(|line| line.strip_prefix(bug.name())?.strip_prefix(' '));
-    line.map(|seed| seed.parse().expect("a seed"))
-}
-
 fn options(hunt: &Hunt) -> DrawOptions {
     let new_members = Some(hunt.new_members);
     let numbered = Some(hunt.numbered);
@@ -467,12 +453,9 @@ fn options(hunt: &Hunt) -> DrawOptions {
         learners,
         detours: Some(false),
         broken_link: Some(hunt.broken_link),
-        backup: hunt.backup,
-        splits: hunt.splits,
-        jobs: hunt.jobs,
         stale_reads: hunt.stale_reads,
         catalog: Some(hunt.catalog),
-        ..DrawOptions::default()
+        ..DrawOptions::with(hunt.feature)
     };
     if !hunt.faults.is_empty() {
         options.faults = hunt.faults.iter().copied().collect();
@@ -558,7 +541,7 @@ fn every_known_bug_is_hunted() {
                 .concat()
                 .iter()
                 .any(|(found, _)| found == bug)
-            || crate::healing::BUGS.iter().any(|(found, _)| found == bug)
+            || crate::healing::BUGS.contains(bug)
             || ELSEWHERE.contains(bug)
     };
     assert_eq!(bugs::all().filter(|bug| !is_hunted(bug)).collect::<Vec<_>>(), []);
@@ -567,12 +550,8 @@ fn every_known_bug_is_hunted() {
 #[test]
 fn every_known_bug_is_found() {
     let found = for_each_hunt("tried", |hunt| {
-        if known_seed(hunt.bug).is_some_and(|seed| broken_by(hunt, seed).is_some()) {
-            return Ok(());
-        }
-        let (seed, ..) = search(hunt, 0)?;
-        println!("{} is found by another seed now: write `{0} {seed}` into {SEEDS}", hunt.bug.name());
-        Ok(())
+        let found = crate::search::find_seed(hunt.bug.name(), 0..hunt.seeds, |seed| broken_by(hunt, seed));
+        found.map(drop).ok_or_else(|| format!("`{}` was not found in {} seeds", hunt.bug.name(), hunt.seeds))
     });
     let missed: Vec<String> = found.into_iter().filter_map(Result::err).collect();
     assert!(missed.is_empty(), "{missed:?}");
@@ -588,12 +567,6 @@ fn every_known_bug_is_searched_for_minimized_and_replayed() {
     let missed: Vec<&String> = found.iter().filter_map(|result| result.as_ref().err()).collect();
     print(found.iter().flatten());
     assert!(missed.is_empty(), "{missed:?}");
-    if std::env::var_os("UPDATE").is_some() {
-        let mut lines: Vec<String> =
-            found.iter().flatten().map(|found| format!("{} {}\n", found.bug.name(), found.seed)).collect();
-        lines.sort();
-        std::fs::write(SEEDS, lines.concat()).expect("the seeds are written");
-    }
 }
 
 fn print<'a>(found: impl Iterator<Item = &'a Found>) {

@@ -2,7 +2,7 @@
 
 use crate::repair::{Case, check};
 use quorate_node::declaration::Level;
-use quorate_sim::draw::{DrawOptions, draw};
+use quorate_sim::draw::{DrawOptions, Feature, draw};
 use quorate_sim::scenario::{
     ApiCall, ChangeKind, Fault, FaultKind, Keyspace, KeyspaceChange, Layout, Operation, Scenario, Settings,
     Target,
@@ -115,7 +115,7 @@ fn without_faults_each_conversion_succeeds_and_no_request_fails() {
 #[test]
 fn jobs_under_random_faults_violate_nothing() {
     for seed in seeds(4) {
-        let outcome = run(&draw(seed, &DrawOptions { jobs: true, ..DrawOptions::default() }), false);
+        let outcome = run(&draw(seed, &DrawOptions::with([Feature::Jobs])), false);
         assert_eq!(outcome.violation, None, "quorate sim --jobs --seed {seed}");
     }
 }

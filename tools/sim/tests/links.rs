@@ -6,7 +6,7 @@ use quorate_sim::{Invariant, run};
 use quorate_testkit::seeds;
 
 fn with_broken_link(seed: u64) -> Scenario {
-    draw(seed, &DrawOptions { broken_link: Some(true), ..DrawOptions::default() })
+    draw(seed, &DrawOptions { broken_link: Some(true), ..DrawOptions::with([]) })
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn a_node_that_is_cut_off_refuses_requests_at_once() {
         let kind = FaultKind::Isolate { target: Target::Node(1), direction };
         let calls = [ApiCall::Put { key: 1, value: 1 }, ApiCall::Get { key: 1 }];
         let operation = |(client, call)| Operation { at_us: 1_000 * at_ms, client, node: 1, call };
-        let options = DrawOptions { nodes: Some(3), new_members: Some(0), ..DrawOptions::default() };
+        let options = DrawOptions { nodes: Some(3), new_members: Some(0), ..DrawOptions::with([]) };
         let scenario = Scenario {
             faulty_ms: 7_000,
             core: vec![1, 2, 3],

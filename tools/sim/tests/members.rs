@@ -27,6 +27,7 @@ pub fn with(changes: &[(u64, u64, ApiCall)], faults: Vec<Fault>) -> Scenario {
     Scenario {
         format: FORMAT,
         note: String::new(),
+        reaches: None,
         bug: None,
         protocol: None,
         liars: Vec::new(),
@@ -221,7 +222,7 @@ fn a_joint_configuration_needs_both_quorums_on_disk() {
 fn of_that_time(new_members: u64) -> DrawOptions {
     let new_members = Some(new_members);
     let none = Some(false);
-    let options = DrawOptions { redis: none, leaderless: none, numbered: none, ..DrawOptions::default() };
+    let options = DrawOptions { redis: none, leaderless: none, numbered: none, ..DrawOptions::with([]) };
     DrawOptions { new_members, learners: none, exchange: none, detours: none, ..options }
 }
 
@@ -232,7 +233,7 @@ fn found_by_five_seeds_a_removed_member_stays_until_no_group_needs_it() {
     for seed in sample([508, 986, 2296, 2542, 23_025]) {
         let redis = Some(true);
         let leaderless = Some(false);
-        let options = DrawOptions { new_members: Some(2), redis, leaderless, ..DrawOptions::default() };
+        let options = DrawOptions { new_members: Some(2), redis, leaderless, ..DrawOptions::with([]) };
         assert_eq!(run(&draw(seed, &options), false).violation, None, "seed {seed}");
     }
 }

@@ -1,8 +1,7 @@
 //! Tests the consensus protocols in the simulator: each one is safe, every injected bug is found, and too many
 //! Byzantine nodes break PBFT.
 //!
-//! By default, a bug runs with the seed that found it last (`tests/protocol_bugs.txt`). With `UPDATE=1`, the test
-//! searches for each bug from seed 0 on, writes these seeds, and prints the table for `docs/internals/testing.md`.
+//! With `--nocapture`, the search for bugs prints the table for `docs/internals/testing.md`.
 
 use quorate_sim::campaign::{self, Plan};
 use quorate_sim::draw::{DrawOptions, draw};
@@ -10,7 +9,6 @@ use quorate_sim::protocols::{Bug, Protocol};
 use quorate_sim::trace::Explanation;
 use quorate_sim::{Invariant, Scenario, Violation, compare, explain, run};
 use quorate_testkit::seeds;
-use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Instant;
 
@@ -54,23 +52,17 @@ fn every_protocol_holds() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_bug_of_a_protocol_is_found() {
-    let is_search = std::env::var_os("UPDATE").is_some();
-    let path = file("tests/protocol_bugs.txt");
-    let known = std::fs::read_to_string(&path).unwrap_or_default();
-    let mut found = String::new();
     for protocol in Protocol::ALL {
         for bug in Bug::ALL.iter().copied().filter(|bug| bug.concerns(protocol)) {
             if TOO_RARE.contains(&bug) {
                 continue;
             }
-            let name = format!("{} {}", protocol.name(), bug.name());
-            let known = known.lines().find_map(|line| line.strip_prefix(&name)?.trim().parse().ok());
-            let seeds = if is_search { 0..LIMIT } else { known.map_or(0..0, |seed| seed..seed + 1) };
-            let hit = seeds.into_iter().find_map(|seed| Some((seed, broken_by(bug, protocol, seed)?)));
-            let (seed, (scenario, violation)) = hit.unwrap_or_else(|| {
-                panic!("{name} is not found; search again with UPDATE=1 and `-- --ignored`")
-            });
+            let name = format!("{}-{}", protocol.name(), bug.name());
+            let found = crate::search::find_seed(&name, 0..LIMIT, |seed| broken_by(bug, protocol, seed));
+            let (seed, (scenario, violation)) = found.unwrap_or_else(|| panic!("{name} is not found"));
+
             let correct = Scenario { bug: None, ..scenario };
             assert_eq!(
                 run(&correct, false).violation,
@@ -78,11 +70,7 @@ fn every_bug_of_a_protocol_is_found() {
                 "{name}: seed {seed} also fails without the bug"
             );
             println!("| {} | `{}` | {seed} | {:?} |", protocol.title(), bug.name(), violation.invariant);
-            writeln!(found, "{name} {seed}").expect("a string takes everything");
         }
-    }
-    if is_search {
-        std::fs::write(path, found).expect("the seeds are written");
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_membership::{
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::forced_recovery::{GroupReport, INDEX_GAP, Obstacle, Plan, Recovery, Reports, Verdict};
 use quorate_sim::bugs;
-use quorate_sim::draw::{DrawOptions, draw};
+use quorate_sim::draw::{DrawOptions, Feature, draw};
 use quorate_sim::run;
 use quorate_sim::scenario::{Direction, Fault, FaultKind, Target};
 use quorate_sim::trace::{Actor, EventKind};
@@ -164,7 +164,12 @@ fn each_node_must_report_or_be_lost() {
 fn recoveries_under_random_faults_violate_nothing() {
     let recovered = |seed| {
         let outcome = run(
-            &draw(seed, &DrawOptions { recover: true, splits: seed % 2 == 1, ..DrawOptions::default() }),
+            &draw(
+                seed,
+                &DrawOptions::with(
+                    [Feature::Recover, Feature::Splits].into_iter().take(1 + seed as usize % 2),
+                ),
+            ),
             true,
         );
         assert_eq!(

@@ -1,7 +1,7 @@
 //! Dead members: when they are marked, and that their shards then survive a further failure.
 
 use quorate_sim::bugs;
-use quorate_sim::draw::{DrawOptions, draw};
+use quorate_sim::draw::{DrawOptions, Feature, draw};
 use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Operation, Scenario, Settings, Target};
 use quorate_sim::trace::EventKind;
 use quorate_sim::{Outcome, run};
@@ -129,7 +129,7 @@ fn repaired_shards_survive_a_second_failure() {
 #[test]
 fn marks_under_random_faults_violate_nothing() {
     let marks = |seed| {
-        let outcome = run(&draw(seed, &DrawOptions { repair: true, ..DrawOptions::default() }), true);
+        let outcome = run(&draw(seed, &DrawOptions::with([Feature::Repair])), true);
         assert_eq!(outcome.violation, None, "quorate sim --repair --seed {seed}");
         notes(&outcome, "it marks node ").len()
     };

@@ -40,6 +40,7 @@ fn large(seed: u64) -> Scenario {
     Scenario {
         format: FORMAT,
         note: String::new(),
+        reaches: None,
         bug: None,
         protocol: None,
         liars: Vec::new(),

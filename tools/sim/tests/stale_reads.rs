@@ -1,6 +1,6 @@
 //! Tests that stale reads of shards keep their bounds, and need no other region.
 
-use quorate_sim::draw::{DrawOptions, Workload, draw};
+use quorate_sim::draw::{DrawOptions, Feature, Workload, draw};
 use quorate_sim::run;
 use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Operation, RedisSettings, Scenario, Settings, Shape};
 use quorate_testkit::seeds;
@@ -12,11 +12,10 @@ fn stale_reads_keep_their_guarantees_under_faults() {
     for seed in seeds(4) {
         let options = DrawOptions {
             stale_reads: true,
-            splits: seed % 4 >= 2,
             learners: Some(true),
             new_members: Some(2 * (seed % 2)),
             workloads: [Workload::Register, Workload::Deletes].into(),
-            ..DrawOptions::default()
+            ..DrawOptions::with((seed % 4 >= 2).then_some(Feature::Splits))
         };
         assert_eq!(run(&draw(seed, &options), false).violation, None, "seed {seed}");
     }
@@ -39,7 +38,7 @@ fn cut_off_region(regions: &[u64], learners: u64, max_staleness_ms: u64) -> Scen
     let mut settings = Settings::plain(hosts);
     settings.network.regions = regions.to_vec();
     settings.network.region_us = 1_000;
-    let drawn = draw(0, &DrawOptions { stale_reads: true, ..DrawOptions::default() });
+    let drawn = draw(0, &DrawOptions { stale_reads: true, ..DrawOptions::with([]) });
     Scenario {
         nodes,
         new_members: learners,

@@ -18,6 +18,7 @@ fn with(kind: FaultKind, for_ms: u64) -> Scenario {
     Scenario {
         format: FORMAT,
         note: String::new(),
+        reaches: None,
         bug: None,
         protocol: None,
         liars: Vec::new(),
@@ -152,7 +153,7 @@ fn the_leader_moves_to_its_preferred_region() {
 /// lost.
 #[test]
 fn found_by_seed_767_rows_contain_updates() {
-    let options = DrawOptions { new_members: Some(0), leaderless: Some(true), ..DrawOptions::default() };
+    let options = DrawOptions { new_members: Some(0), leaderless: Some(true), ..DrawOptions::with([]) };
     let options = DrawOptions { detours: Some(false), ..options };
     assert_eq!(run(&draw(767, &options), false).violation, None);
 }

@@ -2,11 +2,13 @@
 
 use super::failing::{Failing, Origin};
 use super::summary::{Work, span, table};
-use super::{Args, ExitReason, RequiredCoverage};
+use super::{Args, ExitReason, RequiredCoverage, Scenarios};
 use indicatif::ProgressBar;
 use quorate_command::failure::Failure;
 use quorate_command::output::{grouped, print_json, progress_line};
+use quorate_sim::Scenario;
 use quorate_sim::campaign::{self, FailureKind, Plan, Summary};
+use quorate_sim::protocols::Protocol;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -21,9 +23,9 @@ const NEVER_SHOWN: usize = 20;
 const INCONCLUSIVE_SHOWN: usize = 5;
 
 /// Runs the seeds, prints the results, and analyzes the first failure.
-pub(super) fn run(args: &Args) -> Result<ExitReason, Failure> {
+pub(super) fn run(args: &Args, scenarios: &Scenarios) -> Result<ExitReason, Failure> {
     let plan = Plan { seeds: args.range(), threads: args.thread_count(), max_failures: MAX_FAILURES };
-    let job = args.drawn.job()?;
+    let job = |seed| quorate_sim::run(&scenarios(seed), false);
     let started = Instant::now();
     let line = progress_line("[{bar:24}] {msg}");
     let stop = || args.duration.is_some_and(|duration| started.elapsed() >= duration);
@@ -32,8 +34,9 @@ pub(super) fn run(args: &Args) -> Result<ExitReason, Failure> {
         show_progress(&line, progress, args.duration.is_some());
     });
     drop(line);
-    let campaign = Campaign { args, plan, summary, took: started.elapsed() };
-    let failing = campaign.failing()?;
+    let Scenario { protocol, reaches, .. } = scenarios(0);
+    let campaign = Campaign { args, protocol, reaches, plan, summary, took: started.elapsed() };
+    let failing = campaign.failing(scenarios)?;
     campaign.print(failing.as_ref())
 }
 
@@ -55,6 +58,9 @@ fn show_progress(line: &ProgressBar, progress: &campaign::Progress<'_>, has_time
 
 struct Campaign<'a> {
     args: &'a Args,
+    protocol: Option<Protocol>,
+    /// The coverage point of a saved scenario.
+    reaches: Option<String>,
     plan: Plan,
     summary: Summary,
     took: Duration,
@@ -62,15 +68,14 @@ struct Campaign<'a> {
 
 impl Campaign<'_> {
     /// The first failure that can be analyzed.
-    fn failing(&self) -> Result<Option<Failing>, Failure> {
+    fn failing(&self, scenarios: &Scenarios) -> Result<Option<Failing>, Failure> {
         let Some(failure) = self.summary.failures.first() else { return Ok(None) };
         let FailureKind::Broken(violation) = &failure.how else { return Ok(None) };
         let seed = failure.seed;
         let save = Some(PathBuf::from(format!("quorate-sim-{seed}.toml")));
-        let arguments = self.args.drawn.again(seed);
+        let arguments = self.args.again(seed);
         let origin = Origin { arguments: &arguments, save, is_to_shrink: true };
-        let scenario = self.args.drawn.scenario(seed)?;
-        Failing::pursue(self.args, scenario, violation.clone(), &origin).map(Some)
+        Failing::pursue(self.args, scenarios(seed), violation.clone(), &origin).map(Some)
     }
 
     fn print(&self, failing: Option<&Failing>) -> Result<ExitReason, Failure> {
@@ -130,7 +135,7 @@ impl Campaign<'_> {
 
     fn describe(&self, failure: &FailureKind) -> String {
         match failure {
-            FailureKind::Broken(violation) => violation.text_in(self.args.drawn.protocol()),
+            FailureKind::Broken(violation) => violation.text_in(self.protocol),
             other => other.to_string(),
         }
     }
@@ -142,33 +147,36 @@ impl Campaign<'_> {
             counts,
             took: self.took,
             threads: self.plan.threads,
-            protocol: self.args.drawn.protocol(),
+            protocol: self.protocol,
         }
     }
 
     /// Situations that could have occurred, but did not.
-    fn never_reached(&self) -> Vec<&'static str> {
-        // A single protocol reaches few of the rare situations.
-        if self.args.drawn.protocol().is_some() {
-            return Vec::new();
+    fn never_reached(&self) -> Vec<&str> {
+        // A scenario or a single protocol reaches few of the rare situations.
+        if self.args.scenario.is_some() || self.protocol.is_some() {
+            let is_missed = |name: &&str| !self.summary.coverage.contains_key(*name);
+            return self.reaches.as_deref().into_iter().filter(is_missed).collect();
         }
+
+        let features = self.args.drawn.features();
+        let is_possible = |name: &str| match (&features, quorate_sim::needed_feature(name)) {
+            (None, _) => true,
+            (Some(features), None) => features.is_empty(),
+            (Some(features), Some(needed)) => features.contains(&needed),
+        };
         let mut never = self.summary.never_reached(&quorate_sim::COVERAGE_POINTS);
-        never.retain(|name| !quorate_sim::BEYOND.contains(name));
+        never.retain(|name| !quorate_sim::BEYOND.contains(name) && is_possible(name));
         never
     }
 
     /// Whether a required situation did not occur.
     fn lacks_coverage(&self) -> bool {
-        let needs_shards = |name: &str| quorate_sim::coverage_of_shards().any(|other| other == name);
         let is_demanded = |name: &&str| match self.args.require_coverage {
             None => false,
-            Some(RequiredCoverage::Splits) => quorate_sim::needs_splits(name),
-            Some(RequiredCoverage::Jobs) => quorate_sim::needs_jobs(name),
-            Some(RequiredCoverage::Healing) => quorate_sim::needs_healing(name),
-            Some(_) if quorate_sim::needs_healing(name) => false,
-            Some(_) if quorate_sim::needs_splits(name) || quorate_sim::needs_jobs(name) => false,
-            Some(RequiredCoverage::Usual) => !quorate_sim::RARE.contains(name) && !needs_shards(name),
-            Some(RequiredCoverage::Shards) => needs_shards(name),
+            Some(RequiredCoverage::Usual) => {
+                self.args.scenario.is_some() || !quorate_sim::RARE.contains(name)
+            }
             Some(RequiredCoverage::All) => true,
         };
         self.never_reached().iter().any(is_demanded)

@@ -2,17 +2,19 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use quorate_command::failure::Failure;
+use quorate_sim::Scenario;
 use quorate_sim::bugs;
-use quorate_sim::draw::{DrawOptions, FaultClass, Workload, draw};
+use quorate_sim::draw::{DrawOptions, FaultClass, Feature, Workload, draw};
 use quorate_sim::protocols::Protocol;
 use quorate_sim::run::can_run;
 use quorate_sim::scenario::MAX_NODES;
-use quorate_sim::{Outcome, Scenario};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// These options are about parts of the product that a single protocol does not have.
-const PRODUCT_ONLY: [&str; 11] = [
+const PRODUCT_ONLY: [&str; 13] = [
+    "plain",
+    "lanes",
     "backup",
     "repair",
     "recover",
@@ -27,6 +29,8 @@ const PRODUCT_ONLY: [&str; 11] = [
 ];
 const ALL: &str = "all";
 const NONE: &str = "none";
+
+const FEATURES: &str = "Features (a run has all that are named; if none is named, its seed draws some)";
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Drawn {
@@ -51,24 +55,6 @@ pub(super) struct Drawn {
     /// Whether eventual keyspaces and linearizable Redis data are sharded [default: random]
     #[arg(long, value_name = "BOOL")]
     sharded: Option<bool>,
-    /// Back up continuously to a bucket that fails, and restore moments from it
-    #[arg(long)]
-    backup: bool,
-    /// Silence a member for so long that it is marked as dead, and its shards move
-    #[arg(long)]
-    repair: bool,
-    /// Split the shards of a Redis keyspace while its clients work
-    #[arg(long)]
-    splits: bool,
-    /// Convert and copy keyspaces, replace members, and cancel such jobs while clients work
-    #[arg(long, conflicts_with_all = ["recover", "backup"])]
-    jobs: bool,
-    /// Damage, empty, roll back and clone the disks of any nodes. All must work again without an operator
-    #[arg(long, conflicts_with_all = ["jobs", "protocol", "repair", "recover", "backup", "splits"])]
-    healing: bool,
-    /// Lose two of five nodes, and recover their shards by force
-    #[arg(long, conflicts_with_all = ["repair", "nodes", "new_members", "leaderless"])]
-    recover: bool,
     /// Inject only these kinds of faults: crash,partition,…, or `none` [default: all]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Option<Vec<String>>,
@@ -79,31 +65,43 @@ pub(super) struct Drawn {
     /// build that has them: `cargo xtask sim --inject-bug BUG`
     #[arg(long, value_name = "BUG")]
     inject_bug: Option<String>,
+    /// Back up continuously to a bucket that fails, and restore moments from it
+    #[arg(long, help_heading = FEATURES)]
+    backup: bool,
+    /// Damage, empty, roll back and clone the disks of any nodes. All must work again without an operator
+    #[arg(long, help_heading = FEATURES)]
+    healing: bool,
+    /// Convert and copy keyspaces, replace members, and cancel such jobs while clients work
+    #[arg(long, help_heading = FEATURES)]
+    jobs: bool,
+    /// Give the nodes unequal numbers of lanes, as on machines with 2 to 16 cores
+    #[arg(long, help_heading = FEATURES)]
+    lanes: bool,
+    /// Lose two of at least five nodes, and recover their shards by force
+    #[arg(long, help_heading = FEATURES)]
+    recover: bool,
+    /// Silence a member for so long that it is marked as dead, and its shards move
+    #[arg(long, help_heading = FEATURES)]
+    repair: bool,
+    /// Split the shards of a Redis keyspace while its clients work
+    #[arg(long, help_heading = FEATURES)]
+    splits: bool,
+    /// Run without any of these features
+    #[arg(long, help_heading = FEATURES, conflicts_with_all = Feature::ALL.map(Feature::name))]
+    plain: bool,
 }
 
 impl Drawn {
-    pub(super) fn scenario(&self, seed: u64) -> Result<Scenario, Failure> {
-        self.with_bug(draw(seed, &self.options()?))
-    }
-
-    /// The single protocol that runs, or `None` for the product.
-    pub(super) fn protocol(&self) -> Option<Protocol> {
-        self.protocol
-    }
-
     /// The name of the bug to inject.
     pub(super) fn bug(&self) -> Option<&str> {
         self.inject_bug.as_deref()
     }
 
-    /// The function that runs a seed, after checking the options.
-    pub(super) fn job(&self) -> Result<impl Fn(u64) -> Outcome + Sync + use<>, Failure> {
+    /// The function that draws the scenario of a seed, after checking the options.
+    pub(super) fn scenarios(&self) -> Result<impl Fn(u64) -> Scenario + Sync + use<>, Failure> {
         let options = self.options()?;
         let bug = self.with_bug(draw(0, &options))?.bug;
-        Ok(move |seed| {
-            let scenario = Scenario { bug: bug.clone(), ..draw(seed, &options) };
-            quorate_sim::run(&scenario, false)
-        })
+        Ok(move |seed| Scenario { bug: bug.clone(), ..draw(seed, &options) })
     }
 
     /// The scenario with the requested bug, if this build can inject it.
@@ -153,19 +151,29 @@ impl Drawn {
         }
         let options =
             DrawOptions { nodes, new_members, redis, leaderless, sharded, ..DrawOptions::default() };
-        Ok(DrawOptions {
-            faults,
-            workloads,
-            protocol,
-            liars,
-            backup: self.backup,
-            repair: self.repair,
-            splits: self.splits,
-            jobs: self.jobs,
-            healing: self.healing,
-            recover: self.recover,
-            ..options
-        })
+        let features = self.features();
+        for feature in features.iter().flatten() {
+            if let Some(need) = feature.unmet_need(&options) {
+                return Err(Failure::BadInput(format!("--{} needs {need}", feature.name())));
+            }
+        }
+        Ok(DrawOptions { features, faults, workloads, protocol, liars, ..options })
+    }
+
+    /// `None` if each seed draws its own.
+    pub(super) fn features(&self) -> Option<BTreeSet<Feature>> {
+        let is_named = |feature: &Feature| match feature {
+            Feature::Backup => self.backup,
+            Feature::Healing => self.healing,
+            Feature::Jobs => self.jobs,
+            Feature::Lanes => self.lanes,
+            Feature::Recover => self.recover,
+            Feature::Repair => self.repair,
+            Feature::Splits => self.splits,
+        };
+        let named: BTreeSet<Feature> = Feature::ALL.into_iter().filter(is_named).collect();
+
+        (self.plain || !named.is_empty()).then_some(named)
     }
 
     /// The arguments that run this seed again.
@@ -190,16 +198,11 @@ impl Drawn {
                 again += &format!(" {flag} {requested}");
             }
         }
-        let modes = [
-            ("--recover", self.recover),
-            ("--repair", self.repair),
-            ("--splits", self.splits),
-            ("--jobs", self.jobs),
-            ("--healing", self.healing),
-            ("--backup", self.backup),
-        ];
-        for (flag, _) in modes.into_iter().filter(|(_, is_set)| *is_set) {
-            again += &format!(" {flag}");
+        for feature in self.features().into_iter().flatten() {
+            again += &format!(" --{}", feature.name());
+        }
+        if self.plain {
+            again += " --plain";
         }
         for (flag, names) in [("--faults", &self.faults), ("--workload", &self.workload)] {
             if let Some(names) = names {

@@ -14,6 +14,7 @@ use drawn::Drawn;
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
 use quorate_sim::Scenario;
+use quorate_sim::draw::Feature;
 use quorate_sim::lessons::Lesson;
 use std::io::{self, Write};
 use std::ops::Range;
@@ -28,6 +29,7 @@ const DEFAULT_SEEDS: Range<u64> = 0..200;
 /// A lesson has its own nodes and faults. `Drawn` is the group of all options in that struct.
 const NOT_WITH_LESSON: [&str; 9] =
     ["Drawn", "duration", "scenario", "html", "save", "stats", "trace", "require_coverage", "compare"];
+const NOT_WITH_SCENARIO: [&str; 5] = ["nodes", "new_members", "faults", "workload", "protocol"];
 
 /// Simulate a whole cluster under faults, and check its consistency guarantees.
 ///
@@ -38,10 +40,12 @@ const NOT_WITH_LESSON: [&str; 9] =
   quorate sim
   quorate sim --seeds 0..5000 --threads 8
   quorate sim --duration 10m --faults crash,partition --workload register,locks
+  quorate sim --healing --jobs --backup --nodes 7
   quorate sim --seed 17 --html run.html
   quorate sim --seed 17 --trace | less
   quorate sim --scenario quorate-sim-17.toml
   quorate sim --scenario join-before-sync --inject-bug join-before-sync
+  quorate sim --scenario stale-time --seeds 0..100 --require-coverage
   quorate sim --protocol paxos --seeds 0..10000
   quorate sim --protocol vr --inject-bug truncate-before-transfer --html bug.html
   quorate sim --protocol pbft --nodes 4 --liars 2
@@ -57,16 +61,18 @@ Exit codes:
   3  a file or an argument is invalid")]
 pub(crate) struct Args {
     /// Run a single seed, and show what happened
-    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "duration", "scenario"])]
+    #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "duration"])]
     seed: Option<u64>,
     /// Run these seeds, excluding the last one [default: 0..200]
-    #[arg(long, value_name = "A..B", value_parser = drawn::seeds, conflicts_with = "scenario")]
+    #[arg(long, value_name = "A..B", value_parser = drawn::seeds)]
     seeds: Option<Range<u64>>,
     /// Run seeds for this time
-    #[arg(long, value_name = "TIME", value_parser = quorate_command::args::duration, conflicts_with = "scenario")]
+    #[arg(long, value_name = "TIME", value_parser = quorate_command::args::duration)]
     duration: Option<Duration>,
-    /// Run a saved scenario, or a built-in one that --list names; it is minimized only with --save
-    #[arg(long, value_name = "FILE|NAME", conflicts_with_all = ["nodes", "new_members", "faults", "workload", "protocol"])]
+    /// Run a saved scenario, or a built-in one that --list names; it is minimized only with --save. Seeds are added to
+    /// its `noise`, and so vary its delays
+    #[arg(long, value_name = "FILE|NAME", conflicts_with_all = NOT_WITH_SCENARIO)]
+    #[arg(conflicts_with_all = Feature::ALL.map(Feature::name))]
     scenario: Option<PathBuf>,
     #[command(flatten)]
     drawn: Drawn,
@@ -94,7 +100,8 @@ pub(crate) struct Args {
     /// Print every event of the run
     #[arg(long, conflicts_with_all = ["seeds", "duration", "json"])]
     trace: bool,
-    /// Exit with code 2 if one of the known rare situations did not occur
+    /// Exit with code 2 if a rare situation did not occur: any known one, those of the named features, or the one that
+    /// a scenario `reaches`
     #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true, default_missing_value = "usual")]
     require_coverage: Option<RequiredCoverage>,
     /// Compare the consensus protocols: messages, delays, failures
@@ -108,19 +115,14 @@ pub(crate) struct Args {
     list: bool,
 }
 
+/// Gives the scenario of each seed.
+type Scenarios = Box<dyn Fn(u64) -> Scenario + Sync>;
+
 /// The situations that a campaign must reach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 enum RequiredCoverage {
     /// Situations that occur at least once in a hundred seeds.
     Usual,
-    /// Situations in keyspaces with several leaders, for `--redis true --sharded true`.
-    Shards,
-    /// Those that need --splits
-    Splits,
-    /// Those that need --healing
-    Healing,
-    /// Those that need --jobs
-    Jobs,
     /// All of these, and the rare ones.
     All,
 }
@@ -158,24 +160,38 @@ impl Args {
             }
             return Ok(ExitReason::Held);
         }
-        if let Some(path) = &self.scenario {
-            let scenario = self.drawn.with_bug(read(path)?)?;
-            let again = format!("--scenario {}", path.display());
-            return single::run(self, &scenario, &again);
-        }
-        if self.trace && self.seed.is_none() {
+        let is_single_scenario = self.scenario.is_some() && self.seeds.is_none() && self.duration.is_none();
+        let single_seed = self.seed.or(is_single_scenario.then_some(0));
+        if self.trace && single_seed.is_none() {
             return Err(Failure::BadInput(
                 "--trace prints a single run: use it with --seed or --scenario".to_owned(),
             ));
         }
-        let exit_reason = match self.seed {
-            Some(seed) => single::run(self, &self.drawn.scenario(seed)?, &self.drawn.again(seed))?,
-            None => campaign::run(self)?,
+
+        let scenarios = self.scenarios()?;
+        let exit_reason = match single_seed {
+            Some(seed) => single::run(self, &scenarios(seed), &self.again(seed))?,
+            None => campaign::run(self, &scenarios)?,
         };
-        if exit_reason == ExitReason::Held && !self.json {
+        if exit_reason == ExitReason::Held && !self.json && self.scenario.is_none() {
             self.explain_missed_bug()?;
         }
         Ok(exit_reason)
+    }
+
+    fn scenarios(&self) -> Result<Scenarios, Failure> {
+        let Some(path) = &self.scenario else { return Ok(Box::new(self.drawn.scenarios()?)) };
+        let scenario = self.drawn.with_bug(read(path)?)?;
+        Ok(Box::new(move |seed| scenario.variant(seed)))
+    }
+
+    /// The arguments that run this seed again.
+    fn again(&self, seed: u64) -> String {
+        match &self.scenario {
+            None => self.drawn.again(seed),
+            Some(path) if seed == 0 => format!("--scenario {}", path.display()),
+            Some(path) => format!("--scenario {} --seed {seed}", path.display()),
+        }
     }
 
     /// Says how to find the injected bug that random runs have missed.

@@ -13,7 +13,7 @@ use crate::writer::ShardWriter;
 use quorate_membership::{CatalogEntry, ClusterMetadata, KeyspaceState};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
-use quorate_types::{GroupId, Rng, Term};
+use quorate_types::{GroupId, Rng, Term, reach};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -186,6 +186,12 @@ impl Archiver {
             confirmed.into_iter().partition(|shard| self.writers.contains_key(&shard.group));
         let is_over = |history: &&History| {
             let Some((members, read_ms)) = &self.last_read else { return false };
+            reach!(
+                "backup: a purged shard had expired only by an old manifest",
+                if members.catalog.is_purged(history.group)
+                    && history.spans.iter().map(|span| span.until_ms + policy.keep_ms).max()
+                        .is_some_and(|end_ms| (*read_ms..now_ms).contains(&end_ms))
+            );
             members.catalog.is_purged(history.group)
                 && !history.is_tombstone()
                 && history.run_ms <= self.run_ms - policy.keep_ms
@@ -205,9 +211,8 @@ impl Archiver {
         };
         let must_read = members.catalog.keyspaces.iter().any(lacks_moment)
             || !new.is_empty()
-// Each member must know whether it can take over.
-|| members.backup.cut_off.iter().any(|id| members.present.contains_key(id))
-
+            // Each member must know whether it can take over.
+            || members.backup.cut_off.iter().any(|id| members.present.contains_key(id))
             || self.is_blocked
             || self.round % REFRESH_ROUNDS == 1;
         if must_read && self.running(|purpose| matches!(purpose, Purpose::ReadManifests(..))) == 0 {

@@ -4,7 +4,7 @@
 //! another writer id.
 
 use quorate_node::{Causes, Split};
-use quorate_types::{GroupId, LogIndex, Revision, StateHash, Term, bug, layout};
+use quorate_types::{GroupId, LogIndex, Revision, StateHash, Term, bug, layout, reach};
 use std::collections::BTreeMap;
 
 const TOMBSTONE: (Term, u64) = (Term(u64::MAX), 0);
@@ -166,6 +166,11 @@ impl History {
     /// Forgets what only moments before `horizon_ms` need. The entries from `needed` on can still be applied.
     /// They must also be `age_ms` old by the time that the backup has run, so a wrong wall clock deletes nothing.
     pub(crate) fn expire(&mut self, horizon_ms: i64, age_ms: i64, needed: Option<LogIndex>) {
+        reach!(
+            "backup: an expired snapshot was kept for a new shard",
+            if self.snapshots().any(|snapshot| snapshot.at_ms <= horizon_ms && Some(snapshot.index) >= needed)
+                && needed.is_some()
+        );
         let base_of = |span: &Span| {
             bug!(
                 BACKUP_EXPIRED_EARLY,

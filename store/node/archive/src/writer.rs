@@ -11,7 +11,7 @@ use quorate_consensus::raft::Entry;
 use quorate_node::{Split, last_entry, splits};
 use quorate_table::TableError;
 use quorate_types::codec::Codec;
-use quorate_types::{Bytes, Rng, Term, bug};
+use quorate_types::{Bytes, Rng, Term, bug, reach};
 
 /// Data that changes gets a snapshot at least this often.
 const SNAPSHOT_AGE_MAX_MS: i64 = 86_400_000;
@@ -152,6 +152,15 @@ impl ShardWriter {
         let skipped_ms = last.until_ms + CLOCK_STEP_MAX_MS..=now_ms + CLOCK_STEP_MAX_MS;
         let has_jumped = last.until_ms != 0 && now_ms > *skipped_ms.start();
         let would_cover = has_jumped && earlier.iter().any(|span| skipped_ms.contains(&span.until_ms));
+
+        // An earlier leader had a faster clock, and left a snapshot without a moment. The first one would have to wait
+        // until this clock has reached that snapshot.
+        let is_ahead = |snapshot: &Snapshot| snapshot.parts > 0 && snapshot.at_ms > now_ms;
+        if last.window().is_none() && last.snapshots.first().is_some_and(is_ahead) {
+            reach!("backup: a snapshot without a moment was ahead of its new leader");
+            return false;
+        }
+
         last.last.index <= state.applied && last.until_ms <= now_ms + CLOCK_STEP_MAX_MS && !would_cover
     }
 
@@ -348,6 +357,7 @@ impl ShardWriter {
     fn gather(&mut self, entries: Vec<Entry>, policy: &Policy) -> LogState {
         let has_more = entries.last().is_some_and(|last| last.index < self.state().applied);
         if has_more && room_bytes(&entries, policy) > policy.object_len_bytes / 2 {
+            reach!("backup: an object was filled from several files of the log");
             LogState::Partial(entries)
         } else {
             self.build(entries)

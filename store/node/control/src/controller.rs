@@ -6,7 +6,7 @@ use crate::purge::Purges;
 use quorate_membership::{Member, MemberCommand, Repair, Withheld};
 use quorate_node::declaration::Change;
 use quorate_node::shard_policy::{Observation, Proposal, ShardPolicy, Surroundings};
-use quorate_types::{NodeId, Time};
+use quorate_types::{NodeId, Time, reach};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -141,6 +141,7 @@ impl Controller {
         // A node that is behind sees its proposals late. More of them would lengthen the log that it has to get.
         let is_pending = lacks(last.version);
         let version = cluster.in_force;
+        reach!("control: a confirmation waited for the one before", if is_pending && version > last.version);
         if !lacks(version) || is_pending && now.since(last.at) < last.pause {
             return;
         }

@@ -7,7 +7,7 @@
 use crate::declaration::MAX_SHARDS;
 use crate::input::Input;
 use quorate_types::codec::Codec;
-use quorate_types::{GroupId, bug};
+use quorate_types::{GroupId, bug, reach};
 use std::collections::VecDeque;
 
 /// With more messages, the oldest one is dropped. Those for a deleted shard stay until a limit is reached.
@@ -31,6 +31,7 @@ pub struct EarlyMessages {
 impl EarlyMessages {
     /// Keeps an [`Input::Peer`] of up to 8 MiB, and ignores other inputs.
     pub fn push(&mut self, input: Input) {
+        reach!("node: a message arrived before its shard was open");
         bug!(EARLY_MESSAGE_DROPPED, return);
         let Input::Peer { group, ref message, .. } = input else { return };
         // Encoding copies a message, so it measures only those whose data has no known size.

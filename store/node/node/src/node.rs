@@ -14,7 +14,7 @@ use crate::rounds::{Rounds, Share, Work};
 use crate::shard::Shard;
 use quorate_consensus::raft::{Body, Message};
 use quorate_membership::GroupNeeds;
-use quorate_types::{GroupId, NodeId, RequestFailure, Time, bug};
+use quorate_types::{GroupId, NodeId, RequestFailure, Time, bug, reach};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::discriminant;
 
@@ -552,6 +552,10 @@ impl Node {
 /// Adds the members and the leader that `group` needs.
 fn add_needs(group: &Group, needs: &mut GroupNeeds) {
     if group.is_elsewhere() {
+        reach!(
+            "node: a lane needed the members of a shard that it does not keep",
+            if group.needed_elsewhere().into_iter().next().is_some()
+        );
         bug!(UNNEEDED_ELSEWHERE, return);
         // This node forwards requests to them. And they may have been removed without learning of it.
         return needs.members.iter_mut().for_each(|all| all.extend(group.needed_elsewhere()));

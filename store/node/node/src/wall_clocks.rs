@@ -15,7 +15,7 @@
 
 use quorate_membership::ClusterMetadata;
 use quorate_redis_data::UnixMs;
-use quorate_types::{NodeId, Time, bug};
+use quorate_types::{NodeId, Time, bug, reach};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -139,6 +139,10 @@ impl WallClocks {
         let members = 1 + self.others.len();
         let agrees = |epoch_ms: &i64| epoch_ms.abs_diff(common_ms) <= WRONG_MS.unsigned_abs();
         let is_majority = 2 * self.epochs_ms().filter(agrees).count() > members;
+        reach!(
+            "node: a majority of clocks was known, but did not agree",
+            if !is_majority && 2 * self.epochs_ms().count() > members
+        );
         self.knows_members && (is_majority || self.epochs_ms().count() == members)
     }
 

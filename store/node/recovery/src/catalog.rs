@@ -15,7 +15,7 @@ use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, Durability, Keyspace};
 use quorate_storage::{DataDirError, Disk, DiskError, Gaps};
 use quorate_table::Persist;
-use quorate_types::{GroupId, LogIndex, Time, bug};
+use quorate_types::{GroupId, LogIndex, Time, bug, reach};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -201,10 +201,7 @@ impl CatalogFollower {
         }
         bug!(DECLARATION_IGNORED, altered.clear());
         let purged = before.into_values().cloned().collect();
-        for group in in_memory(&declarations) {
-            bug!(MEMORY_UNRECORDED, break);
-            self.opener.logs.entry(group).or_default().is_in_memory = true;
-        }
+        self.note_logs_in_memory(&declarations);
         self.record(false, &declarations)?;
         self.declarations = declarations.clone();
         self.list = list.clone();
@@ -266,6 +263,18 @@ impl CatalogFollower {
         self.record(true, &self.declarations.clone()).map(drop)
     }
 
+    /// From now on, a crash can leave a gap in the logs of the groups that acknowledge from memory.
+    fn note_logs_in_memory(&mut self, declarations: &Declarations) {
+        for group in in_memory(declarations) {
+            reach!(
+                "recovery: a log that was on disk began to acknowledge from memory",
+                if self.opener.logs.get(&group).is_some_and(|log| !log.is_in_memory)
+            );
+            bug!(MEMORY_UNRECORDED, break);
+            self.opener.logs.entry(group).or_default().is_in_memory = true;
+        }
+    }
+
     /// Returns the error of a full disk if the node can run without the record.
     fn record(&mut self, ended: bool, declarations: &Declarations) -> Result<Option<DiskError>, OpenError> {
         let mut catalog_version = declarations.version();
@@ -281,6 +290,7 @@ impl CatalogFollower {
                 Ok(()) => self.gaps = Some(gaps),
                 // The version alone must not delay a catalog, which may be a purge that frees the disk.
                 Err(full @ DiskError::Full { .. }) if !is_needed || same_logs.is_some() => {
+                    reach!("recovery: a full disk had no room for the version of the catalog");
                     self.gaps = same_logs;
                     return Ok(Some(full));
                 }

@@ -16,7 +16,7 @@ use quorate_storage::{
     DataDir, DataDirError, Disk, DiskError, Gaps, History, Identity, Recovered, Wal, WalOptions,
 };
 use quorate_table::{Engine, MemoryEngine, TableError};
-use quorate_types::{Lock, Time, bug};
+use quorate_types::{Lock, Time, bug, reach};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -106,7 +106,9 @@ pub fn open(
 /// for the terms that were lost, so a later repair would let the member vote in these terms again.
 fn require_log(disk: &dyn Disk, data_dir: &DataDir, plan: &Plan) -> Result<(), OpenError> {
     bug!(LOST_LOG_REPLACED, return Ok(()));
-    match LogFiles::find(disk, &data_dir.log_dir())? {
+    let files = LogFiles::find(disk, &data_dir.log_dir())?;
+    reach!("recovery: a data directory has lost its log", if !matches!(files, LogFiles::WithExtent));
+    match files {
         LogFiles::Missing => Err(OpenError::LogMissing),
         LogFiles::OnlySegments if !plan.allows_data_loss => Err(OpenError::ExtentMissing),
         LogFiles::OnlySegments | LogFiles::WithExtent => Ok(()),

@@ -4,7 +4,7 @@
 //! contains all that its parent has shown of its keys.
 
 use quorate_redis_data::{ShardRequest, ShardResponse};
-use quorate_types::{LogIndex, bug};
+use quorate_types::{LogIndex, bug, reach};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The log positions that a connection has seen, in a keyspace whose shards have leaders.
@@ -20,6 +20,10 @@ impl ShardPositions {
     pub(crate) fn required(&self, shard: usize) -> Option<LogIndex> {
         let mut seen = self.seen.get(&shard).copied();
         bug!(SHARD_POSITION_IGNORED, seen = None);
+        reach!(
+            "router: a read followed a transaction whose position was unknown",
+            if self.unknown.contains(&shard)
+        );
         (!self.unknown.contains(&shard)).then(|| seen.unwrap_or_default())
     }
 

@@ -16,7 +16,7 @@ use crate::coverage_points;
 use crate::input::Effect;
 use crate::message::{Acknowledgment, Body, RequestId};
 use crate::replicas::{Epoch, Members};
-use quorate_types::{NodeId, Time, VersionVector, bug};
+use quorate_types::{NodeId, Time, VersionVector, bug, reach};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -200,6 +200,10 @@ impl Leaderless {
         }
         let peer = self.peers.get(&node)?;
         bug!(COPY_CLAIMED_BEFORE_SYNC, return Some(&peer.version));
+        reach!(
+            "leaderless: a peer had a copy only in memory",
+            if self.config.durability == Durability::Disk && peer.durable != peer.version
+        );
         // The peer may have missed a change of the durability.
         Some(match self.config.durability {
             Durability::Disk => &peer.durable,
@@ -220,6 +224,10 @@ impl Leaderless {
         let Some(peer) = self.peers.get(&node) else { return true };
         let has_data = peer.epoch.is_some() || self.replicas.current.contains_key(&node);
         let copied = self.copied_by(node);
+        reach!(
+            "leaderless: an active replica lagged too much to be awaited",
+            if has_data && self.is_active(node) && copied < self.recent_writes.upto(self.now, max_lag)
+        );
         bug!(LAGGING_REPLICA_AWAITED, return has_data && self.is_active(node));
         has_data && self.is_active(node) && copied >= self.recent_writes.upto(self.now, max_lag)
     }

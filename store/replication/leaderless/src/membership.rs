@@ -15,7 +15,7 @@ use crate::message::{Body, Record};
 use crate::reads::Waiter;
 use crate::replicas::{Epoch, Replicas};
 use crate::{Data, Leaderless};
-use quorate_types::{NodeId, Time, VersionVector, bug};
+use quorate_types::{NodeId, Time, VersionVector, bug, reach};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time for a removed replica to hand over its updates, in response timeouts.
@@ -142,6 +142,14 @@ impl Leaderless {
         // The response of a removed replica does not stand for the updates of a silent one.
         let is_enough = count + smallest_quorum.min(old) > old;
         let mut silent = current.keys().filter(|node| !responded.contains(node) && !removed.contains(node));
+        reach!(
+            "leaderless: a move waited for a node that has missed a higher quorum",
+            if is_enough && silent.clone().any(|node| self.arrival.awaited.contains(node))
+        );
+        reach!(
+            "leaderless: a removed replica responded while another one was silent",
+            if !is_enough && silent.clone().count() > 0 && removed.iter().any(|node| responded.contains(node))
+        );
         silent.all(|node| is_enough && !self.arrival.awaited.contains(node))
             && removed.iter().all(|node| responded.contains(node) || is_gone(node))
     }

@@ -8,7 +8,7 @@ use crate::catalog::CatalogChange;
 use crate::command::MemberCommand;
 use crate::list::ClusterMetadata;
 use crate::member::Member;
-use quorate_types::Time;
+use quorate_types::{Time, reach};
 use std::time::Duration;
 
 /// After this time without a result, the command is proposed again.
@@ -60,6 +60,7 @@ impl Bootstrapper {
         if self.retry_at.is_some_and(|retry_at| now < retry_at) {
             return None;
         }
+        reach!("members: the initial members were proposed a third time", if self.attempts > 1);
         self.attempts = SHORTER_MAX.min(self.attempts + 1);
         self.retry_at = Some(now + RETRY / self.attempts);
         Some(command.clone())

@@ -14,7 +14,7 @@
 use crate::list::ClusterMetadata;
 use crate::member::Member;
 use crate::removal::{ELECTIONS, RemovalEvidence, RemovalTimer};
-use quorate_types::{GroupId, NodeId, Time, bug};
+use quorate_types::{GroupId, NodeId, Time, bug, reach};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -165,7 +165,9 @@ impl KnownMembers {
     fn knows_all_groups(&self) -> bool {
         bug!(REMOVAL_NOTICE_EARLY, return true);
         let is_known = |group| self.needs.values().any(|needs| needs.groups.binary_search(group).is_ok());
-        self.list.groups.keys().chain(self.list.replicas.keys()).all(is_known)
+        let knows_all = self.list.groups.keys().chain(self.list.replicas.keys()).all(is_known);
+        reach!("members: a removal notice waited for the members of a group", if !knows_all);
+        knows_all
     }
 
     /// Another member says that this node was removed.

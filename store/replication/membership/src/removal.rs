@@ -11,7 +11,7 @@
 //! The leader of the default keyspace contacts each removed member that any group needs. Other leaders delay the stop
 //! only once. Otherwise, removed nodes that have missed the purge of a keyspace would keep each other running.
 
-use quorate_types::{Time, bug};
+use quorate_types::{Time, bug, reach};
 use std::time::Duration;
 
 /// Time for a group to elect a leader and remove a member, as a multiple of the longest election timeout.
@@ -50,6 +50,10 @@ impl RemovalTimer {
     pub fn step(&mut self, now: Time, evidence: RemovalEvidence, election_max: Duration) -> bool {
         let RemovalEvidence { is_notified, is_listed, is_led, is_in_shard } = evidence;
         let mut was_in_shard = std::mem::replace(&mut self.was_in_shard, is_in_shard);
+        reach!(
+            "members: only a shard kept a removed node running",
+            if is_notified && is_in_shard && was_in_shard && !is_led
+        );
         bug!(REMOVED_NODES_STAY, was_in_shard = false);
         if is_led || is_in_shard != was_in_shard {
             self.since = None;

@@ -114,6 +114,7 @@ fn scenario(protocol: Protocol, nodes: u64, timing: Timing, noise: u64) -> Scena
     Scenario {
         format: FORMAT,
         note: String::new(),
+        reaches: None,
         bug: None,
         protocol: Some(protocol),
         liars: Vec::new(),

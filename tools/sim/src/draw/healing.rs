@@ -12,10 +12,14 @@ const FAULTY_MS: u64 = 6_000;
 const SUCCESSORS: u64 = 2;
 
 pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
+    let nodes = match (seed % 5, seed % 20) {
+        (_, 19) => 7,
+        (4, _) => 5,
+        _ => 3,
+    };
     DrawOptions {
-        healing: false,
-        nodes: Some(given.nodes.map_or(if seed % 5 == 4 { 5 } else { 3 }, |nodes| nodes.clamp(3, 5))),
-        new_members: Some(if seed.is_multiple_of(3) { SUCCESSORS } else { 0 }),
+        nodes: given.nodes.or(Some(nodes)),
+        new_members: given.new_members.or(Some(if seed.is_multiple_of(3) { SUCCESSORS } else { 0 })),
         catalog: Some(false),
         broken_link: Some(false),
         faulty_ms: given.faulty_ms.or(Some(FAULTY_MS)),
@@ -24,7 +28,7 @@ pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
     }
 }
 
-pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
+pub(super) fn add(seed: u64, scenario: &mut Scenario) {
     let rng = &mut Rng::new(seed ^ OWN);
     scenario.settings.healing = true;
     scenario.core = (1..=scenario.hosts()).collect();
@@ -54,8 +58,6 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
         }
     }
     scenario.faults.sort_by_key(|fault| fault.at_us);
-    scenario.note += "; disks are damaged, and must heal";
-    scenario
 }
 
 /// Damage that several nodes can have at once.

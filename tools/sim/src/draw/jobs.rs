@@ -3,8 +3,8 @@
 //! A job takes some tens of milliseconds, so calls and faults that are spread over seconds would rarely meet one. Jobs
 //! are therefore requested just before faults, and the calls after a request follow each other faster.
 
-use super::DrawOptions;
 use super::choice::{Range, banded, one, weighted, within};
+use super::{DrawOptions, Feature};
 use crate::scenario::{ChangeKind, Keyspace, KeyspaceChange, Layout, LeaderlessSettings, Scenario};
 use quorate_node::declaration::Level;
 use quorate_types::Rng;
@@ -36,19 +36,27 @@ const OWN: u64 = 0x6a6f_6273_2121_2121;
 pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
     let mut rng = Rng::new(Rng::new(seed ^ OPTIONS).next_u64());
     let [repair, splits, catalog, leaderless] = [(); 4].map(|()| rng.chance(1, ALSO_ONE_OF));
+
+    let mut features = given.features.clone().unwrap_or_default();
+    if repair && given.nodes.is_none() && given.new_members != Some(0) {
+        features.insert(Feature::Repair);
+    }
+    if splits && given.sharded.is_none() {
+        features.insert(Feature::Splits);
+    }
+
+    let needs_redis = repair || splits || given.has(Feature::Repair) || given.has(Feature::Splits);
     DrawOptions {
-        jobs: false,
-        repair: given.repair || repair && given.nodes.is_none() && given.new_members != Some(0),
-        splits: given.splits || splits && given.sharded.is_none(),
+        features: Some(features),
         catalog: given.catalog.or(Some(catalog)),
-        redis: given.redis.or(Some(repair || splits || !rng.chance(1, ALSO_ONE_OF))),
+        redis: given.redis.or(Some(needs_redis || !rng.chance(1, ALSO_ONE_OF))),
         leaderless: given.leaderless.or(Some(leaderless)),
         broken_link: Some(false),
         ..given.clone()
     }
 }
 
-pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
+pub(super) fn add(seed: u64, scenario: &mut Scenario) {
     let rng = &mut Rng::new(Rng::new(seed ^ OWN).next_u64());
     // After a purge, an undeletion would bring back the data from before a conversion.
     scenario.catalog.retain(|planned| planned.change != ChangeKind::Purge);
@@ -62,21 +70,24 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
     let redis = scenario.redis.iter().map(|_| Keyspace::Redis);
     let keyspaces: Vec<Keyspace> =
         redis.chain(scenario.leaderless.iter().map(LeaderlessSettings::keyspace)).collect();
+    // A keyspace without a leader would lose the writes that only the lost nodes have.
+    let loses_nodes = !scenario.settings.lost_nodes.is_empty();
     for keyspace in keyspaces {
-        for at_us in times(rng, &scenario) {
-            gather_calls(rng, at_us, keyspace, &mut scenario);
+        for at_us in times(rng, scenario) {
+            gather_calls(rng, at_us, keyspace, scenario);
             let layout = layout(rng, keyspace == Keyspace::Redis);
             let change = match rng.chance(1, COPY_ONE_OF) {
-                true => ChangeKind::Copy(self::layout(rng, false)),
+                true => ChangeKind::Copy(self::layout(rng, loses_nodes)),
                 false => ChangeKind::Convert(layout),
             };
-            request(rng, at_us, keyspace, change, &mut scenario);
+            request(rng, at_us, keyspace, change, scenario);
         }
     }
-    if scenario.new_members > 0 && rng.chance(1, 2) {
+    // While disks heal, the further hosts stand for machines that rejoin.
+    if scenario.new_members > 0 && !scenario.settings.healing && rng.chance(1, 2) {
         let change = ChangeKind::Replace { old: rng.between(1, scenario.nodes), new: scenario.hosts() };
-        let at_us = times(rng, &scenario)[0];
-        request(rng, at_us, Keyspace::Default, change, &mut scenario);
+        let at_us = times(rng, scenario)[0];
+        request(rng, at_us, Keyspace::Default, change, scenario);
     }
     if rng.chance(1, ALSO_ONE_OF) {
         scenario.settings.size_factor = one(rng, &SIZE_FACTORS);
@@ -88,16 +99,14 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
     }
     if scenario.redis.is_none() || rng.chance(1, UNDO_ONE_OF) {
         let keyspace = if scenario.redis.is_some() { Keyspace::Redis } else { Keyspace::Default };
-        for at_us in times(rng, &scenario) {
+        for at_us in times(rng, scenario) {
             let change = ChangeKind::Undo { missing: rng.chance(1, 2) };
-            request(rng, at_us, keyspace, change, &mut scenario);
+            request(rng, at_us, keyspace, change, scenario);
         }
     }
-    super::catalog::limit_faults(&mut scenario);
+    super::catalog::limit_faults(scenario);
     scenario.catalog.sort_by_key(|change| change.at_us);
     scenario.operations.sort_by_key(|operation| operation.at_us);
-    scenario.note += "; jobs";
-    scenario
 }
 
 fn times(rng: &mut Rng, scenario: &Scenario) -> Vec<u64> {

@@ -14,6 +14,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `classes` | fault classes and workloads |
+//! | `features` | which of `healing`, `repair`, `splits`, `jobs`, backups and lanes a run combines |
 //! | `settings` | the cluster |
 //! | `faults`, `partitions`, `timing` | faults, the links that a partition cuts, times and durations |
 //! | `operations` | the calls of clients |
@@ -37,6 +38,7 @@ mod classes;
 mod detection;
 mod exchange;
 mod faults;
+mod features;
 mod healing;
 mod jobs;
 mod leaderless;
@@ -54,6 +56,7 @@ mod splits;
 mod timing;
 
 pub use classes::{FaultClass, Workload};
+pub use features::Feature;
 
 use crate::protocols::Protocol;
 use crate::scenario::{FORMAT, Fault, Keyspace, Link, MAX_NODES, Operation, Scenario, Shape};
@@ -106,18 +109,8 @@ pub struct DrawOptions {
     pub detours: Option<bool>,
     /// Whether the only fault is one broken link, whose clients must be served again soon. Needs three nodes.
     pub broken_link: Option<bool>,
-    /// Whether the cluster has a continuous backup. No seed has one by itself.
-    pub backup: bool,
-    /// Whether silent members are marked as dead, so that their shards move. No seed has that by itself.
-    pub repair: bool,
-    /// Whether the cluster has a Redis keyspace whose shards split. No seed has one by itself.
-    pub splits: bool,
-    /// Whether jobs convert and copy keyspaces, while members and shards change. No seed has that by itself.
-    pub jobs: bool,
-    /// Whether the disks of any nodes are damaged, and must heal.
-    pub healing: bool,
-    /// Whether two of five nodes are lost, and their shards are recovered by force. No seed has that by itself.
-    pub recover: bool,
+    /// Exactly these features. None may have an [unmet need](Feature::unmet_need).
+    pub features: Option<BTreeSet<Feature>>,
     /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that many by itself.
     pub stale_reads: bool,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
@@ -147,12 +140,7 @@ impl Default for DrawOptions {
             catalog: None,
             detours: None,
             broken_link: None,
-            backup: false,
-            repair: false,
-            splits: false,
-            jobs: false,
-            healing: false,
-            recover: false,
+            features: None,
             stale_reads: false,
             faults: FaultClass::ALL.into(),
             workloads: Workload::ALL.into(),
@@ -160,6 +148,18 @@ impl Default for DrawOptions {
             protocol: None,
             liars: None,
         }
+    }
+}
+
+impl DrawOptions {
+    /// The default options, with exactly these features.
+    #[must_use]
+    pub fn with(features: impl IntoIterator<Item = Feature>) -> DrawOptions {
+        DrawOptions { features: Some(features.into_iter().collect()), ..DrawOptions::default() }
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        self.features.as_ref().is_some_and(|features| features.contains(&feature))
     }
 }
 
@@ -173,33 +173,41 @@ pub fn draw(seed: u64, options: &DrawOptions) -> Scenario {
     assert!(options.faulty_ms != Some(0), "a run needs a duration");
     match options.protocol {
         Some(protocol) => protocol::draw(seed, protocol, options),
-        None if options.healing => healing::add(seed, draw(seed, &healing::options(seed, options))),
-        None if options.jobs => jobs::add(seed, draw(seed, &jobs::options(seed, options))),
-        None if options.recover => repair::lose_two(seed, draw(seed, &repair::options_for_loss(options))),
-        None if options.repair => repair::add(seed, draw(seed, &repair::options(seed, options))),
         None if options.stale_reads => with_stale_reads(seed, options),
-        None => links::broken_link(seed, options).unwrap_or_else(|| {
-            let mut scenario = draw_product(seed, options);
-            scenario.settings.detours = links::has_detours(seed, options);
-            scenario.settings.early_messages = scenario.settings.detours;
-            scenario.settings.inline_steps = inline_steps(seed);
-            bursts::add(seed, &mut scenario);
-            if options.faults.contains(&FaultClass::Wipe) {
-                lost_disk::add(seed, &mut scenario);
-            }
-            if options.splits {
-                splits::prepare(seed, &mut scenario);
-            }
-            catalog::add(seed, options, &mut scenario);
-            if options.splits {
-                splits::add(seed, &mut scenario);
-            }
-            if options.backup {
-                add_backup(seed, &mut scenario.settings);
-            }
-            scenario
-        }),
+        None => {
+            let features = Some(features::of(seed, options));
+            features::draw(seed, DrawOptions { features, ..options.clone() })
+        }
     }
+}
+
+/// The scenario to which the features add their own faults and jobs.
+fn draw_plain(seed: u64, options: &DrawOptions) -> Scenario {
+    if let Some(scenario) = links::broken_link(seed, options) {
+        return scenario;
+    }
+
+    let mut scenario = draw_product(seed, options);
+    scenario.settings.detours = links::has_detours(seed, options);
+    scenario.settings.early_messages = scenario.settings.detours;
+    scenario.settings.inline_steps = inline_steps(seed);
+    bursts::add(seed, &mut scenario);
+    if options.faults.contains(&FaultClass::Wipe) {
+        lost_disk::add(seed, &mut scenario);
+    }
+
+    if options.has(Feature::Splits) {
+        splits::prepare(seed, &mut scenario);
+    }
+    catalog::add(seed, options, &mut scenario);
+    if options.has(Feature::Splits) {
+        splits::add(seed, &mut scenario);
+    }
+
+    if options.has(Feature::Backup) {
+        add_backup(seed, &mut scenario.settings);
+    }
+    scenario
 }
 
 /// Simulated commands need 10 to 300 steps. So small allowances stop some of them halfway.
@@ -229,7 +237,9 @@ fn with_stale_reads(seed: u64, options: &DrawOptions) -> Scenario {
     let mut rng = Rng::new(seed);
     loop {
         let mut scenario = draw(rng.next_u64(), &options);
-        if options.splits || scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some()) {
+        if options.has(Feature::Splits)
+            || scenario.redis.as_ref().is_some_and(|redis| redis.replicas.is_some())
+        {
             redis::add_stale_reads(&mut rng, &mut scenario);
             return scenario;
         }
@@ -255,10 +265,8 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     let faulty_ms = options.faulty_ms.unwrap_or(drawn_ms);
     let noise = rng.next_u64() >> 1;
     let new_members = new_member_count(seed, options, nodes);
-    let wants_redis =
-        options.redis.or(options.splits.then_some(true)).or_else(|| redis::implied(&options.workloads));
     let hosts = nodes + new_members;
-    let mut redis = redis::draw(seed, wants_redis, options.sharded, hosts);
+    let mut redis = redis::draw(seed, wants_redis(options), options.sharded, hosts);
     let ids: Vec<u64> = (1..=hosts).collect();
 
     let mut classes = classes_of(&mut rng.fork(), nodes, options);
@@ -298,6 +306,7 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     Scenario {
         format: FORMAT,
         note: note(seed, &classes, &workloads),
+        reaches: None,
         bug: None,
         protocol: None,
         liars: Vec::new(),
@@ -316,6 +325,12 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
         catalog: Vec::new(),
         operations,
     }
+}
+
+/// Whether the options demand or exclude a Redis keyspace.
+fn wants_redis(options: &DrawOptions) -> Option<bool> {
+    let for_splits = options.has(Feature::Splits).then_some(true);
+    options.redis.or(for_splits).or_else(|| redis::implied(&options.workloads))
 }
 
 /// How many members join a cluster that starts with `nodes`.

@@ -13,8 +13,7 @@ const FAULTY_MS: u64 = 8_000;
 /// The options for the rest of the scenario. As with other moves, no disk is damaged.
 pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
     DrawOptions {
-        repair: false,
-        nodes: given.nodes.or(Some(4 + seed % 2)),
+        nodes: given.nodes.or(Some(if seed % 8 == 7 { 7 } else { 4 + seed % 2 })),
         // The faults are then those that moves must survive.
         new_members: given.new_members.or(Some(1)),
         redis: given.redis.or(Some(true)),
@@ -27,7 +26,7 @@ pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
     }
 }
 
-pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
+pub(super) fn add(seed: u64, scenario: &mut Scenario) {
     let mut rng = Rng::new(seed ^ OWN);
     let faulty_us = 1000 * scenario.faulty_ms;
     scenario.settings.failure_detector = true;
@@ -46,14 +45,12 @@ pub(super) fn add(seed: u64, mut scenario: Scenario) -> Scenario {
     let for_us = rng.between(faulty_us / 4, 3 * faulty_us / 4);
     scenario.faults.push(Fault { at_us, for_us, kind });
     scenario.faults.sort_by_key(|fault| fault.at_us);
-    scenario
 }
 
 /// Keyspaces without a leader are left out, because they would lose writes.
-pub(super) fn options_for_loss(given: &DrawOptions) -> DrawOptions {
+pub(super) fn options_for_loss(seed: u64, given: &DrawOptions) -> DrawOptions {
     DrawOptions {
-        recover: false,
-        nodes: Some(5),
+        nodes: given.nodes.or(Some(if seed % 8 == 7 { 7 } else { 5 })),
         new_members: Some(0),
         leaderless: Some(false),
         catalog: Some(false),
@@ -62,12 +59,15 @@ pub(super) fn options_for_loss(given: &DrawOptions) -> DrawOptions {
     }
 }
 
-pub(super) fn lose_two(seed: u64, mut scenario: Scenario) -> Scenario {
-    scenario.settings.lost_nodes = vec![1 + seed % 5, 1 + (seed % 5 + 1 + seed / 5 % 4) % 5];
+pub(super) fn lose_two(seed: u64, scenario: &mut Scenario) {
+    let nodes = scenario.nodes;
+    let first = seed % nodes;
+    let second = (first + 1 + seed / nodes % (nodes - 1)) % nodes;
+
+    scenario.settings.lost_nodes = vec![1 + first, 1 + second];
     scenario.core = (1..=scenario.hosts()).collect();
     if let Some(redis) = &mut scenario.redis {
         redis.replicas = redis.shards.map(|_| 3);
         redis.durability = Durability::Disk;
     }
-    scenario
 }

@@ -70,5 +70,4 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
         });
     }
     catalog.sort_by_key(|change| change.at_us);
-    scenario.note += "; shards split";
 }

@@ -18,7 +18,7 @@ use super::broken::{Check, broken};
 use super::terms::Terms;
 use crate::violation::Invariant;
 use quorate_consensus::raft::{Body, Configuration, HardState, LogWrite, Message, Raft, Role};
-use quorate_types::{LogIndex, NodeId, Term};
+use quorate_types::{LogIndex, NodeId, Term, reach};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 struct Disk {
@@ -287,6 +287,7 @@ impl Disk {
         let mut logs = vec![self.terms];
         let Some(loss) = raft.loss() else { return logs };
         for mut log in self.before.into_iter().filter(|log| raft.last_index() < log.last()) {
+            reach!("sim: a node started twice without the entries that damage has destroyed");
             let forgotten = log.iter().find(|(index, term)| (*term, *index) > loss.upto);
             if keeps_entries && let Some((index, _)) = forgotten {
                 log.truncate_from(index);

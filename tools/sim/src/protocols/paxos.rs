@@ -21,7 +21,7 @@
 use super::words::BALLOT_BASE;
 use crate::protocols::{Bug, Command, Config, Core, Effect, Effects, Input, Position, Summary, Value};
 use quorate_consensus::raft;
-use quorate_types::{NodeId, Rng, Time};
+use quorate_types::{NodeId, Rng, Time, reach};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -431,6 +431,7 @@ impl Paxos {
     }
 
     fn accept(&mut self, Report { slot, ballot, value }: Report) {
+        reach!("paxos: an acceptor accepted a ballot that it had not promised", if ballot > self.promised);
         self.accepted.insert(slot, (ballot, value));
         if !self.config.has(Bug::AcceptWithoutPromise) {
             self.promised = self.promised.max(ballot);

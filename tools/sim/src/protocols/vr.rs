@@ -23,7 +23,7 @@
 
 use crate::protocols::{Bug, Command, Config, Core, Effect, Effects, Input, Position, Summary, Value};
 use quorate_consensus::raft::Role;
-use quorate_types::{NodeId, Rng, Time};
+use quorate_types::{NodeId, Rng, Time, reach};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug)]
@@ -170,6 +170,7 @@ impl Core for Vr {
             vr.log.truncate(record.after as usize);
             vr.log.extend(record.commands);
         }
+        reach!("vr: a member restarted during a view change", if vr.view > vr.last_normal);
         // A primary may have lost operations that it has already sent. So it never leads the same view again.
         if vr.primary() == config.id {
             vr.view += 1;
@@ -373,6 +374,10 @@ impl Vr {
         self.deadline = self.now + self.config.timeout(&mut self.rng);
         let is_backup = view == self.view && self.status == Status::Normal;
         if !is_backup {
+            reach!(
+                "vr: a member with uncommitted operations missed a view change",
+                if self.commit < self.end()
+            );
             if self.config.has(Bug::TruncateBeforeTransfer) {
                 self.log.truncate(self.commit as usize);
                 self.view = view;

@@ -201,7 +201,7 @@ impl Scenario {
             self.timely(fault.at_us, &mut before_us).map_err(wrong)?;
             bounded(fault.for_us, 0, MAX_RUN_MS * 1_000).map_err(wrong)?;
             self.validate_fault(fault).map_err(wrong)?;
-            if fault.kind.harms_disk() && !self.is_given_up(fault.kind.target()) {
+            if fault.kind.harms_disk() && !self.settings.healing && !self.is_given_up(fault.kind.target()) {
                 return Err(wrong(Mistake::HarmsCore));
             }
         }

@@ -88,6 +88,9 @@ impl Scenario {
         if !self.note.is_empty() {
             put("note", inline(&self.note));
         }
+        if let Some(point) = &self.reaches {
+            put("reaches", inline(point));
+        }
         if let Some(bug) = &self.bug {
             put("bug", inline(bug));
         }

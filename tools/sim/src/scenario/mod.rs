@@ -41,6 +41,9 @@ pub struct Scenario {
     /// A comment for people, for example the origin.
     #[serde(default)]
     pub note: String,
+    /// The coverage point that a saved scenario is about. With some `noise`, a run must reach it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reaches: Option<String>,
     /// The name of the injected bug. Such a scenario needs a build with bug injection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bug: Option<String>,
@@ -89,6 +92,12 @@ pub struct Scenario {
 }
 
 impl Scenario {
+    /// The same scenario with other delays and losses. Variant 0 is this one.
+    #[must_use]
+    pub fn variant(&self, number: u64) -> Scenario {
+        Scenario { noise: self.noise.wrapping_add(number) & i64::MAX.cast_unsigned(), ..self.clone() }
+    }
+
     /// Whether nodes may join or be removed.
     #[must_use]
     pub fn members_change(&self) -> bool {

@@ -50,7 +50,9 @@ fn remove(search: &mut Search<'_>, gone: &[u64]) -> bool {
         gone.iter().fold(scenario.clone(), |scenario, node| without(&scenario, *node, inheritance))
     };
     let has_changed = |smaller: &Scenario| has_too_many_liars(smaller) && !has_too_many_liars(search.best());
-    if has_changed(&smaller(search.best(), Reassignment::Both)) {
+    // With fewer nodes, the loss of the same ones would leave no majority.
+    let loses_nodes = !search.best().settings.lost_nodes.is_empty();
+    if loses_nodes || has_changed(&smaller(search.best(), Reassignment::Both)) {
         return false;
     }
     if inheritance.into_iter().any(|inheritance| search.attempt(smaller(search.best(), inheritance))) {
@@ -87,6 +89,9 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenari
     smaller.settings.clocks.remove(position);
     if !smaller.settings.network.regions.is_empty() {
         smaller.settings.network.regions.remove(position);
+    }
+    if !smaller.settings.lanes.is_empty() {
+        smaller.settings.lanes.remove(position);
     }
     if let Some(redis) = smaller.redis.as_mut().filter(|redis| !redis.skews_ms.is_empty()) {
         redis.skews_ms.remove(position);

@@ -63,6 +63,11 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     attempt(search, |scenario| scenario.settings.failure_detector = false);
     attempt(search, |scenario| scenario.settings.detours = false);
     attempt(search, |scenario| scenario.settings.inline_steps = 0);
+    attempt(search, |scenario| scenario.settings.lanes.clear());
+    attempt(search, |scenario| scenario.settings.backup = false);
+    attempt(search, |scenario| scenario.settings.size_factor = 0);
+    attempt(search, |scenario| scenario.settings.repair_after_ms = 0);
+    attempt(search, |scenario| scenario.settings.lost_nodes.clear());
     attempt(search, |scenario| scenario.settings.lease_reads_ppm = None);
     attempt(search, |scenario| scenario.settings.network.regions.clear());
 }

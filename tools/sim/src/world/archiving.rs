@@ -43,7 +43,7 @@ impl World {
     }
 
     fn led_by(&mut self, id: NodeId) -> BTreeMap<GroupId, Term> {
-        let led = self.host(id).up().node.groups().filter(|group| group.raft().role() == Role::Leader);
+        let led = self.host(id).up().lanes.groups().filter(|group| group.raft().role() == Role::Leader);
         led.map(|group| (group.id(), group.raft().term())).collect()
     }
 
@@ -134,10 +134,12 @@ impl World {
         }
     }
 
-    /// Only a limit of the log, a damaged disk, a snapshot from another node or a clock that jumps explains a gap.
+    /// Only a limit of the log, a damaged disk, a snapshot from another node or a clock that jumps explains a gap. So
+    /// does a forced recovery, which begins a new log.
     fn on_backup_gap(&mut self, id: NodeId, group: GroupId) {
         let has_log = self.env.scenario.settings.bounds.log_retention_kib >= Bounds::AMPLE_LOG_KIB
             && self.counts.snapshots == 0
+            && !self.recovery.has_begun
             && !self.hosts[&id].disk.is_harmed();
         if has_log && super::restores::clock_error_ms(&self.env).is_some() {
             self.env.report_violation(

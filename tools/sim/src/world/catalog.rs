@@ -115,7 +115,7 @@ impl World {
         }
         let local = host.clock.local(env.now());
         let mut effects = Vec::new();
-        host.up().node.declare(local, keyspace, &mut effects);
+        host.up().lanes.declare(local, keyspace, &mut effects);
         self.requests.routers.declare(id, keyspace);
         self.on_stepped(id, None, effects);
     }
@@ -175,7 +175,7 @@ impl World {
             alone.add(local, Shard::Raft(Box::new(group)), &mut effects);
             env.oracle(group_id).on_started(now, id, &alone, worker.stored_index(), worker.view());
             worker.schedule_persist(env);
-            running.node.add(local, alone.remove(group_id).expect("it was just added"), &mut effects);
+            running.lanes.add(local, alone.remove(group_id).expect("it was just added"), &mut effects);
         }
         for OpenedReplica { replica, .. } in replicas {
             env.checks

@@ -4,6 +4,7 @@
 
 use super::coverage_points;
 use super::keyspaces::Keyspaces;
+use super::lanes::Lanes;
 use crate::client::RequestId;
 use crate::oracle::{CatalogOracle, LeaderlessOracle, Oracle, Published};
 use crate::scenario::{Keyspace, Scenario};
@@ -229,10 +230,10 @@ impl Checks {
     }
 
     /// A node is about to handle an input, at `local` by its own clock.
-    pub fn on_input(&mut self, local: Time, node: &Node, input: &Input) {
+    pub fn on_input(&mut self, local: Time, lanes: &Lanes, input: &Input) {
         let Some(group) = input.group() else { return };
         let Some(oracle) = self.shards.get_mut(&group) else { return };
-        let Some(replica) = node.replicas().find(|replica| replica.id() == group) else { return };
+        let Some(replica) = lanes.replicas().find(|replica| replica.id() == group) else { return };
         match input {
             Input::Peer { message: PeerMessage::Redis(RedisMessage::Requests(_)), sent_at, .. } => {
                 oracle.on_forwarded(local.since(*sent_at), replica);
@@ -253,15 +254,15 @@ impl Checks {
         &mut self,
         now: Time,
         id: NodeId,
-        node: &Node,
+        lanes: &Lanes,
         stepped: Option<GroupId>,
         effects: &[Effect],
     ) {
         let is_stepped = |group: GroupId| stepped.is_none_or(|stepped| stepped == group);
-        for (_, oracle) in self.groups.iter_mut().filter(|(group, _)| is_stepped(**group)) {
-            oracle.on_stepped(now, id, node);
+        for (group, oracle) in self.groups.iter_mut().filter(|(group, _)| is_stepped(**group)) {
+            oracle.on_stepped(now, id, lanes.of_group(*group));
         }
-        for replica in node.replicas().filter(|replica| is_stepped(replica.id())) {
+        for replica in lanes.replicas().filter(|replica| is_stepped(replica.id())) {
             if let Some(oracle) = self.shards.get_mut(&replica.id()) {
                 oracle.on_stepped(now, id, replica, effects);
             }
@@ -326,21 +327,21 @@ impl Checks {
         &mut self,
         now: Time,
         healed_at: Time,
-        running: &[(NodeId, &'a Node)],
+        running: &[(NodeId, &'a Lanes)],
         view: impl Fn(NodeId, GroupId) -> &'a View,
     ) {
         for (group, oracle) in self.groups.iter_mut().filter(|(group, _)| !self.catalog.is_purged(**group)) {
             let keeps = |node: &Node| {
                 node.groups().find(|kept| kept.id() == *group).is_some_and(|group| !group.is_elsewhere())
             };
-            let nodes = running.iter().filter(|(_, node)| keeps(node));
-            let nodes = nodes.map(|(id, node)| (*id, *node, view(*id, *group)));
+            let nodes = running.iter().map(|(id, lanes)| (*id, lanes.of_group(*group)));
+            let nodes = nodes.filter(|(_, node)| keeps(node)).map(|(id, node)| (id, node, view(id, *group)));
             oracle.on_end(now, healed_at, &nodes.collect::<Vec<_>>());
         }
         let members = self.members().clone();
         for (shard, oracle) in &mut self.shards {
-            let replicas = running.iter().filter_map(|(id, node)| {
-                Some((*id, node.replicas().find(|replica| replica.id() == *shard)?))
+            let replicas = running.iter().filter_map(|(id, lanes)| {
+                Some((*id, lanes.replicas().find(|replica| replica.id() == *shard)?))
             });
             if let Some(placement) = members.replicas.get(shard) {
                 oracle.on_end(now, placement, &replicas.collect::<Vec<_>>());

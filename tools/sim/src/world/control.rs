@@ -207,7 +207,7 @@ impl World {
             let responds = self.are_connected(id, other) && !self.hosts.is_paused(other);
             let running = self.hosts.running(other).filter(|running| responds && !running.has_failed())?;
             let groups =
-                running.node.groups().filter_map(|group| Some((group.id(), group.status().recovery?)));
+                running.lanes.groups().filter_map(|group| Some((group.id(), group.status().recovery?)));
             let is_full = self.env.scenario.settings.full_nodes.contains(&other.0);
             let capacity = Capacity {
                 free_bytes: if is_full { 0 } else { u64::MAX },

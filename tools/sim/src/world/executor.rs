@@ -14,7 +14,7 @@ use quorate_consensus::raft::Role;
 use quorate_control::Outcome;
 use quorate_control::monitor::Monitor;
 use quorate_membership::Access;
-use quorate_node::{Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisResponse};
+use quorate_node::{Effect, Input, MachineEffect, MachineInput, Node, PeerMessage, RedisResponse};
 use quorate_recovery::{Durable, LogChange};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
@@ -127,15 +127,15 @@ impl World {
         self.sessions.on_input(&input);
         let host = &mut self.hosts[&id];
         let local = host.clock.local(self.env.now());
-        let node = &mut host.up().node;
-        self.env.checks.on_input(local, node, &input);
+        let lanes = &mut host.up().lanes;
+        self.env.checks.on_input(local, lanes, &input);
         let stepped = input.group();
         let mut effects = Vec::new();
-        node.step(local, input, &mut effects);
+        lanes.step(local, input, &mut effects);
         // Sometimes more inputs join the batch, until the tick that is due then.
-        let has_flushed = !self.counts.steps.is_multiple_of(4) && node.flush(local, &mut effects);
+        let has_flushed = !self.counts.steps.is_multiple_of(4) && lanes.flush(local, &mut effects);
         let stepped = stepped.filter(|_| !has_flushed);
-        node.check_invariants(stepped);
+        lanes.iter().for_each(|node| node.check_invariants(stepped));
         self.count_step();
         self.on_stepped(id, stepped, effects);
     }
@@ -144,8 +144,8 @@ impl World {
     pub(super) fn on_stepped(&mut self, id: NodeId, stepped: Option<GroupId>, effects: Vec<Effect>) {
         let now = self.env.now();
         let incarnation = self.hosts[&id].starts();
-        let node = &self.hosts.running(id).expect("the node has just handled an input").node;
-        self.env.checks.on_stepped(now, id, node, stepped, &effects);
+        let lanes = &self.hosts.running(id).expect("the node has just handled an input").lanes;
+        self.env.checks.on_stepped(now, id, lanes, stepped, &effects);
         self.begin_waiting_faults(id, &effects);
         if !self.hosts[&id].is_running_as(incarnation) {
             return;
@@ -239,7 +239,7 @@ impl World {
         }
         env.record_in(group, id, EventKind::Became { role, term, leader });
         let now = env.now();
-        env.oracle(group).on_became(now, id, role, term, &host.up().node);
+        env.oracle(group).on_became(now, id, role, term, host.up().lanes.of_group(group));
         host.queue_machine(group, MachineInput::Role { term, leads: role == Role::Leader }, env);
     }
 
@@ -347,7 +347,7 @@ impl World {
         }
         let sender = self.hosts.running(from).expect("the sender is running");
         if let Some(oracle) = self.env.checks.group(group) {
-            oracle.on_sent(self.env.timeline.now(), from, &sender.node, to, message);
+            oracle.on_sent(self.env.timeline.now(), from, sender.lanes.of_group(group), to, message);
         }
     }
 
@@ -471,7 +471,8 @@ impl World {
     /// Sends the keepalives of a node that is stalled.
     pub(super) fn send_keepalives(&mut self, id: NodeId) {
         if self.hosts[&id].schedule_keepalives(&mut self.env) {
-            for (to, group, message) in self.host(id).up().node.keepalives().collect::<Vec<_>>() {
+            let keepalives: Vec<_> = self.host(id).up().lanes.iter().flat_map(Node::keepalives).collect();
+            for (to, group, message) in keepalives {
                 self.send(id, to, group, &message);
             }
         }

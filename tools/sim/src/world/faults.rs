@@ -328,7 +328,7 @@ impl World {
         if self
             .hosts
             .running(id)
-            .is_some_and(|running| running.node.groups().any(|group| group.damage().is_some()))
+            .is_some_and(|running| running.lanes.groups().any(|group| group.damage().is_some()))
         {
             self.crash(id, false);
         }

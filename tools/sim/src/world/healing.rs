@@ -57,6 +57,10 @@ impl Healing {
         self.rolled_back == Some(id)
     }
 
+    pub fn has_harm(&self) -> bool {
+        !self.harmed.is_empty()
+    }
+
     /// The member whose disk is lost, until its successor has taken over.
     pub fn lost(&self) -> Option<NodeId> {
         self.harmed.iter().find(|(_, harm)| **harm == Harm::Identity).map(|(id, _)| *id)
@@ -78,6 +82,11 @@ impl World {
                 .is_some_and(|running| !running.log.is_writing() && !running.has_failed());
             return is_durable && self.is_whole(id);
         }
+        self.is_replaced(id)
+    }
+
+    /// Whether `id` is removed, and all its shards have their full number of replicas again.
+    pub(super) fn is_replaced(&self, id: NodeId) -> bool {
         let list = self.env.checks.members();
         let is_settled = |group| {
             let leader =
@@ -93,8 +102,8 @@ impl World {
     /// Whether the node serves, and has no damaged replica.
     pub(super) fn is_whole(&self, id: NodeId) -> bool {
         self.hosts.running(id).filter(|_| self.hosts[&id].serves()).is_some_and(|running| {
-            running.node.groups().all(|group| group.damage().is_none())
-                && running.node.replicas().all(|replica| !replica.status().is_damaged)
+            running.lanes.groups().all(|group| group.damage().is_none())
+                && running.lanes.replicas().all(|replica| !replica.status().is_damaged)
         })
     }
 
@@ -120,6 +129,7 @@ impl World {
             && (self.healing.successors.len() as u64) < self.env.scenario.new_members
             && self.env.checks.members().present.contains_key(&id);
         if self.healing.harmed.contains_key(&id)
+            || self.is_recovering()
             || !self.hosts[&id].can_start()
             || harm == Harm::Identity && !has_successor
         {

@@ -10,7 +10,7 @@ use quorate_consensus::raft::Raft;
 use quorate_membership::Bootstrapper;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_recovery::{Bootstrap, Opened, Registration};
-use quorate_types::{GroupId, NodeId};
+use quorate_types::{GroupId, NodeId, reach};
 
 /// Delay before a node that could not start tries again.
 const RETRY_NS: u64 = 50 * MS;
@@ -77,6 +77,7 @@ impl World {
         self.check_damage(id, &opened);
         let Opened { groups, replicas, log, bootstrap, catalog, .. } = opened;
         let is_complete = catalog.awaited().is_none();
+        reach!("sim: a node started without the catalog that it has confirmed", if !is_complete);
         let (keyspaces, _) = catalog.declarations().seed(&self.env.keyspaces.declarations, id);
         let monitor = self.new_monitor(id);
         let last_batch = self.hosts[&id].disk.last_batch();

@@ -13,7 +13,7 @@ use crate::violation::Invariant;
 use quorate_consensus::raft::Configuration;
 use quorate_membership::{GroupPlacement, Job, MemberCommand, Task};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_types::{GroupId, NodeId, Time};
+use quorate_types::{GroupId, NodeId, Time, reach};
 
 /// Maximum response time of a healed cluster, without network and disk latency.
 const SETTLING_MS: u64 = 400;
@@ -100,6 +100,7 @@ impl<'a> LivenessCheck<'a> {
             && !has_right_clocks(&core, &self.world.hosts, &self.world.env)
             && members_change
         {
+            reach!("sim: removals left a common time that is behind");
             self.wait(behind_ms * MS);
         }
         check_no_dead_leader(&core, &self.world.hosts, &mut self.world.env);
@@ -219,7 +220,7 @@ impl<'a> LivenessCheck<'a> {
         let mut count = 0;
         for id in self.world.hosts.ids() {
             let replicas =
-                self.world.hosts.running(id).into_iter().flat_map(|running| running.node.replicas());
+                self.world.hosts.running(id).into_iter().flat_map(|running| running.lanes.replicas());
             let own = replicas
                 .flat_map(|replica| replica.core().version().iter())
                 .filter(|(origin, _)| origin.node == id);
@@ -270,7 +271,7 @@ impl<'a> LivenessCheck<'a> {
         if env.checks.violation().is_some() {
             return;
         }
-        let nodes: Vec<_> = core.iter().filter_map(|id| Some((*id, &hosts.running(*id)?.node))).collect();
+        let nodes: Vec<_> = core.iter().filter_map(|id| Some((*id, &hosts.running(*id)?.lanes))).collect();
         let view = |id, group| hosts.running(id).expect("the node is up").machines()[&group].view().as_ref();
         env.checks.on_end(env.now(), healed_at.unwrap_or_default(), &nodes, view);
         env.checks.poll();
@@ -320,7 +321,7 @@ fn has_moved_away(core: &[NodeId], hosts: &Hosts, env: &Environment) -> bool {
 /// Whether all groups can continue without the `lost` host. If members were removed, it may be one of only two voters.
 fn have_quorums_without(lost: NodeId, hosts: &Hosts, env: &Environment) -> bool {
     let others = hosts.iter().filter(|host| host.id != lost).filter_map(|host| host.running.as_ref());
-    let groups = others.flat_map(|running| running.node.groups());
+    let groups = others.flat_map(|running| running.lanes.groups());
     let listed = env.checks.members().configuration(DEFAULT_GROUP);
     let mut all = groups.map(|group| group.raft().configuration()).chain(&listed);
     all.all(|members| !members.is_voter(lost) || members.has_quorum(|id| id != lost))
@@ -378,7 +379,7 @@ fn replica_offsets_ms(
 ) -> impl Iterator<Item = (NodeId, i64)> {
     core.iter().filter_map(|id| {
         let host = &hosts[id];
-        let replica = host.running.as_ref()?.node.replicas().next()?;
+        let replica = host.running.as_ref()?.lanes.replicas().next()?;
         Some((*id, replica.unix(host.clock.local(env.now())).0 - true_unix_ms(env.now())))
     })
 }
@@ -400,7 +401,7 @@ fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
 
 /// Checks that groups have noticed the loss of their leaders before a request wakes them.
 fn check_no_dead_leader(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
-    let groups = core.iter().filter_map(|id| hosts.running(*id)).flat_map(|running| running.node.groups());
+    let groups = core.iter().filter_map(|id| hosts.running(*id)).flat_map(|running| running.lanes.groups());
     for group in groups {
         if let Some(leader) = group.raft().leader().filter(|leader| !env.scenario.core.contains(&leader.0)) {
             let description = format!(

@@ -19,7 +19,7 @@ use quorate_node::{
 };
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_table::{MemoryTables, Persist};
-use quorate_types::{GroupId, LogIndex, Time};
+use quorate_types::{GroupId, LogIndex, Time, reach};
 use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -214,6 +214,7 @@ impl MachineWorker {
         let allowance = env.scenario.settings.inline_steps;
         let rng = &mut env.timeline.decide(Topic::Inline, id);
         if let Err(failure) = self.inline.step(machine, local, input, allowance, rng, &mut effects) {
+            reach!("recover: the tables failed meanwhile", if recovers.is_some());
             self.on_failure(&failure.to_string(), disk, env);
             return None;
         }

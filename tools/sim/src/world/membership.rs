@@ -97,7 +97,9 @@ impl World {
     /// Updates what the groups of `id` need.
     pub(super) fn refresh_needs(&mut self, id: NodeId) {
         let running = self.host(id).up();
-        let _ = running.known.set_needs(0, running.node.needs());
+        for (position, lane) in running.lanes.iter().enumerate() {
+            let _ = running.known.set_needs(position, lane.needs());
+        }
     }
 
     /// Whether `id` can reach a node that refuses it for this reason.

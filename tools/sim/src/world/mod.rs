@@ -36,6 +36,7 @@ mod hosts;
 mod inline;
 mod keyspaces;
 mod kv;
+mod lanes;
 mod lifecycle;
 mod links;
 mod liveness;

@@ -18,6 +18,8 @@ const ROUND_NS: u64 = 40 * MS;
 pub struct Progress {
     /// The nodes that are turned off.
     off: BTreeSet<NodeId>,
+    /// Whether the nodes were lost.
+    pub has_begun: bool,
     rounds: u64,
 }
 
@@ -35,13 +37,19 @@ impl World {
             if self.healed_at.is_some() {
                 return;
             }
-            if self.env.checks.groups().all(|group| self.survives(group, &lost)) {
+            self.note_repairs();
+            if !self.healing.has_harm() && self.env.checks.groups().all(|group| self.survives(group, &lost)) {
                 lost.iter().for_each(|id| self.crash(*id, true));
                 self.recovery.off = lost;
+                self.recovery.has_begun = true;
             }
             return self.env.timeline.schedule(MS, Event::Recover);
         }
-        let task = Task::Recover { lost, allows_empty: false };
+
+        // A job can create shards after the loss. Nobody can know that these are empty, so the operator must say it.
+        // The checks still report each committed entry that is lost.
+        let allows_empty = self.env.scenario.has_faults_and_copies();
+        let task = Task::Recover { lost, allows_empty };
         let job = self.env.checks.members().jobs.values().find(|job| job.task == task);
         if job.is_some_and(|job| job.phase.has_ended()) {
             // Somebody starts one of the lost nodes by mistake.
@@ -57,6 +65,12 @@ impl World {
                 .for_each(|change| _ = self.kv(id).propose(change.into()));
         }
         self.env.timeline.schedule(ROUND_NS, Event::Recover);
+    }
+
+    /// Whether a shard may have only one replica, because the lost nodes are not replaced yet.
+    pub(super) fn is_recovering(&self) -> bool {
+        let lost = &self.env.scenario.settings.lost_nodes;
+        self.recovery.has_begun && !lost.iter().all(|id| self.is_replaced(NodeId(*id)))
     }
 
     /// Whether a node that is not lost has all committed entries of a group on disk.

@@ -7,6 +7,7 @@ use super::control::Control;
 use super::disk::HostDisk;
 use super::environment::Environment;
 use super::event::{Incarnation, Local, Timer};
+use super::lanes::Lanes;
 use super::links::Links;
 use super::log_worker::LogWorker;
 use super::machine_worker::MachineWorker;
@@ -17,7 +18,7 @@ use super::{MS, coverage_points};
 use crate::violation::Invariant;
 use quorate_control::monitor::{Advice, Monitor};
 use quorate_membership::{ClusterMetadata, ClusterVersion, KnownMembers};
-use quorate_node::{EarlyMessages, Effect, Group, Input, Machine, Node, Replica, Shard};
+use quorate_node::{EarlyMessages, Effect, Group, Input, Machine, Replica, Shard};
 use quorate_recovery::{Bootstrap, CatalogFollower, Log};
 use quorate_table::Persist;
 use quorate_types::{GroupId, LogIndex, Time};
@@ -31,7 +32,7 @@ const LATE_TICK_MAX_NS: u64 = 20 * MS;
 const PERSIST_MAX_NS: u64 = 30 * MS;
 
 pub struct Running {
-    pub node: Node,
+    pub lanes: Lanes,
     pub early_messages: EarlyMessages,
     /// The log of all shards.
     pub log: LogWorker,
@@ -82,7 +83,7 @@ impl Running {
     ) -> Running {
         Running {
             owner,
-            node: Node::new(),
+            lanes: Lanes::new(env.scenario.settings.lanes.get(owner.node.0 as usize - 1).copied()),
             early_messages: EarlyMessages::default(),
             machines: BTreeMap::new(),
             replica_tables: BTreeMap::new(),
@@ -122,7 +123,7 @@ impl Running {
 
     pub fn add_replica(&mut self, local: Time, replica: Replica, out: &mut Vec<Effect>) {
         self.replica_tables.insert(replica.id(), replica.persist_handle());
-        self.node.add(local, Shard::Leaderless(Box::new(replica)), out);
+        self.lanes.add(local, Shard::Leaderless(Box::new(replica)), out);
     }
 
     /// Removes the messages that have waited for shards that are open now.
@@ -133,7 +134,7 @@ impl Running {
 
     /// Stops a shard. Its requests get no response.
     pub fn close(&mut self, shard: GroupId) {
-        self.node.remove(shard);
+        self.lanes.remove(shard);
         self.machines.remove(&shard);
         self.replica_tables.remove(&shard);
     }
@@ -146,12 +147,12 @@ impl Running {
 
     #[must_use]
     pub fn group(&self, id: GroupId) -> Option<&Group> {
-        self.node.groups().find(|group| group.id() == id)
+        self.lanes.groups().find(|group| group.id() == id)
     }
 
     #[must_use]
     pub fn replica(&self, id: GroupId) -> Option<&Replica> {
-        self.node.replicas().find(|replica| replica.id() == id)
+        self.lanes.replicas().find(|replica| replica.id() == id)
     }
 
     #[must_use]
@@ -185,7 +186,7 @@ impl Running {
             let at = Time(clock.when(deadline?).max(now).0 + late);
             timer.set(at).then_some(at)
         };
-        if let Some(at) = due(self.node.next_deadline(), &mut self.timer) {
+        if let Some(at) = due(self.lanes.next_deadline(), &mut self.timer) {
             timeline.schedule_local_at(self.owner, at, Local::Tick { at });
         }
         for (group, worker) in &mut self.machines {
@@ -211,7 +212,7 @@ impl Running {
         timeline: &mut Timeline,
     ) -> bool {
         let deadline = match group {
-            None if self.timer.expire(at) => self.node.next_deadline(),
+            None if self.timer.expire(at) => self.lanes.next_deadline(),
             Some(group) if self.machine(group).timer.expire(at) => self.machine(group).next_deadline(),
             _ => return false,
         };

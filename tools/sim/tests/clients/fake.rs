@@ -99,6 +99,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
     };
     let settings = Settings {
         inline_steps: 0,
+        lanes: Vec::new(),
         heartbeat_ms: 50,
         election_min_ms: 100,
         election_max_ms: 200,
@@ -129,6 +130,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
     Scenario {
         format: FORMAT,
         note: String::new(),
+        reaches: None,
         bug: None,
         protocol: None,
         liars: Vec::new(),

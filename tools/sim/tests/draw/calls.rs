@@ -39,7 +39,7 @@ fn every_workload_occurs_alone_and_with_others() {
     for keyspace in [Keyspace::Default, Keyspace::Redis] {
         let redis = Some(keyspace == Keyspace::Redis);
         let etcd_clients = Some(false);
-        let options = DrawOptions { redis, etcd_clients, leaderless: Some(false), ..DrawOptions::default() };
+        let options = DrawOptions { redis, etcd_clients, leaderless: Some(false), ..DrawOptions::with([]) };
         let all: Vec<_> = (0..150).map(|seed| names(&draw(seed, &options))).collect();
         for workload in Workload::ALL.into_iter().filter(|workload| workload.is_understood(keyspace)) {
             let own: BTreeSet<String> =
@@ -61,13 +61,13 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
     let mut from_memory = 0;
     for seed in seeds(200) {
         let scenario =
-            draw(seed, &DrawOptions { redis: Some(true), new_members: Some(0), ..DrawOptions::default() });
+            draw(seed, &DrawOptions { redis: Some(true), new_members: Some(0), ..DrawOptions::with([]) });
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         let redis = scenario.redis.as_ref().expect("the options include it");
         levels.insert(redis.level);
         right += u32::from(redis.skews_ms.is_empty());
         let plain =
-            draw(seed, &DrawOptions { redis: Some(false), new_members: Some(0), ..DrawOptions::default() });
+            draw(seed, &DrawOptions { redis: Some(false), new_members: Some(0), ..DrawOptions::with([]) });
         assert_eq!(scenario.settings.bounds, plain.settings.bounds);
         let mut faults = plain.faults;
         from_memory += u32::from(redis.durability == Durability::Memory);
@@ -82,14 +82,14 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
         assert_eq!(scenario.faults, faults);
     }
     let comes =
-        |seed| draw(seed, &DrawOptions { redis: Some(true), ..DrawOptions::default() }).new_members > 0;
+        |seed| draw(seed, &DrawOptions { redis: Some(true), ..DrawOptions::with([]) }).new_members > 0;
     assert!((0..200).any(comes), "clusters with Redis data also have membership changes");
     assert_coverage!(levels.len() == 2);
     assert_distribution!((30..120).contains(&from_memory), "{from_memory}");
     assert_distribution!((20..150).contains(&right), "{right}");
     // A workload that only one type of keyspace supports determines that type.
     let of = |workload| {
-        draw(1, &DrawOptions { workloads: [workload].into(), ..DrawOptions::default() }).redis.is_some()
+        draw(1, &DrawOptions { workloads: [workload].into(), ..DrawOptions::with([]) }).redis.is_some()
     };
     assert_eq!([Workload::Queues, Workload::Locks].map(of), [true, false]);
 }
@@ -137,7 +137,7 @@ fn removed_members_never_return_and_at_least_one_stays() {
     let mut removals = 0;
     let mut lost_disks = 0;
     for (scenario, plain) in seeds(2_000).map(|seed| {
-        let without = DrawOptions { new_members: Some(0), ..DrawOptions::default() };
+        let without = DrawOptions { new_members: Some(0), ..DrawOptions::with([]) };
         (draw(seed, &super::swarm()), draw(seed, &without))
     }) {
         if scenario.new_members == 0 {
@@ -173,7 +173,7 @@ fn most_members_are_replaced_at_once_during_faults() {
     let mut in_step = 0;
     let mut parted = 0;
     for seed in seeds(300) {
-        let options = DrawOptions { new_members: Some(2), exchange: Some(true), ..DrawOptions::default() };
+        let options = DrawOptions { new_members: Some(2), exchange: Some(true), ..DrawOptions::with([]) };
         let scenario = draw(seed, &DrawOptions { learners: Some(false), ..options.clone() });
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         let mut first: BTreeMap<u64, u64> = BTreeMap::new();
@@ -216,7 +216,7 @@ fn some_new_members_start_as_learners() {
     let mut removed = 0;
     let mut left = 0;
     for seed in seeds(1_000) {
-        let options = DrawOptions { new_members: Some(2), ..DrawOptions::default() };
+        let options = DrawOptions { new_members: Some(2), ..DrawOptions::with([]) };
         let scenario = draw(seed, &options);
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         let plain = draw(seed, &DrawOptions { learners: Some(false), ..options });
@@ -250,7 +250,7 @@ fn numbered_writes_leave_the_rest_of_a_seed_unchanged() {
     let mut all_of_them = 0;
     for seed in seeds(1_000) {
         let scenario = draw(seed, &super::swarm());
-        let mut plain = draw(seed, &DrawOptions { numbered: Some(false), ..DrawOptions::default() });
+        let mut plain = draw(seed, &DrawOptions { numbered: Some(false), ..DrawOptions::with([]) });
         assert_eq!((plain.numbered.len(), plain.settings.sessions_max), (0, 10_000), "{}", plain.note);
         numbering += u32::from(!scenario.numbered.is_empty());
         with_few += u32::from(scenario.settings.sessions_max < 10);

@@ -64,7 +64,7 @@ fn only_disks_outside_the_core_are_damaged() {
     let mut bare = 0;
     let mut whole = 0;
     for seed in seeds(2_000) {
-        let scenario = draw(seed, &DrawOptions::default());
+        let scenario = draw(seed, &DrawOptions::with([]));
         let quorum = scenario.nodes / 2 + 1;
         let core: BTreeSet<u64> = scenario.core.iter().copied().collect();
         assert_eq!(

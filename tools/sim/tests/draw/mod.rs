@@ -18,7 +18,7 @@ const SEEDS: u64 = 500;
 
 /// Without the seeds with one broken link. These have fixed settings, and `tests/links.rs` tests them.
 fn swarm() -> DrawOptions {
-    DrawOptions { broken_link: Some(false), ..DrawOptions::default() }
+    DrawOptions { broken_link: Some(false), ..DrawOptions::with([]) }
 }
 
 fn scenarios() -> impl Iterator<Item = Scenario> {
@@ -26,7 +26,7 @@ fn scenarios() -> impl Iterator<Item = Scenario> {
 }
 
 fn only<const N: usize>(faults: [FaultClass; N]) -> DrawOptions {
-    DrawOptions { faults: faults.into(), ..DrawOptions::default() }
+    DrawOptions { faults: faults.into(), ..DrawOptions::with([]) }
 }
 
 fn classes(scenario: &Scenario) -> BTreeSet<FaultClass> {
@@ -67,9 +67,9 @@ fn config(scenario: &Scenario) -> Config {
 #[test]
 fn seeds_determine_scenarios() {
     for seed in [0, 1, 17, u64::MAX] {
-        let first = draw(seed, &DrawOptions::default());
-        assert_eq!(first, draw(seed, &DrawOptions::default()));
-        assert_ne!(first, draw(seed ^ 1, &DrawOptions::default()));
+        let first = draw(seed, &DrawOptions::with([]));
+        assert_eq!(first, draw(seed, &DrawOptions::with([])));
+        assert_ne!(first, draw(seed ^ 1, &DrawOptions::with([])));
     }
 }
 
@@ -155,7 +155,7 @@ fn options_restrict_what_is_drawn() {
         }
     }
     let nothing =
-        DrawOptions { faults: BTreeSet::new(), workloads: BTreeSet::new(), ..DrawOptions::default() };
+        DrawOptions { faults: BTreeSet::new(), workloads: BTreeSet::new(), ..DrawOptions::with([]) };
     for scenario in (0..50).map(|seed| draw(seed, &nothing)) {
         assert!(scenario.faults.is_empty() && scenario.operations.is_empty());
         let network = &scenario.settings.network;
@@ -167,7 +167,7 @@ fn options_restrict_what_is_drawn() {
 #[test]
 fn restricting_faults_does_not_change_operations() {
     for seed in seeds(50) {
-        let all = draw(seed, &DrawOptions::default());
+        let all = draw(seed, &DrawOptions::with([]));
         let none = draw(seed, &only([]));
         assert_eq!(all.operations, none.operations, "seed {seed}");
         assert_eq!(all.settings.bounds, none.settings.bounds, "seed {seed}");
@@ -188,7 +188,7 @@ fn names_can_be_parsed() {
 #[test]
 fn every_drawn_scenario_survives_a_round_trip() {
     for seed in seeds(300) {
-        let scenario = draw(seed, &DrawOptions::default());
+        let scenario = draw(seed, &DrawOptions::with([]));
         let read = Scenario::from_toml(&scenario.to_toml());
         assert_eq!(read.as_ref().map_err(ToString::to_string), Ok(&scenario), "seed {seed}");
         if seed >= 40 {

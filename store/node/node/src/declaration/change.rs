@@ -10,7 +10,7 @@ use super::{
     DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Level, Strength, UnreadableCatalog,
 };
 use quorate_membership::{CatalogChange, CatalogEntry, ClusterMetadata, Gate, JobId, KeyspaceState, Stage};
-use quorate_types::{GroupId, NodeId, bug};
+use quorate_types::{GroupId, NodeId, bug, reach};
 
 /// A change of one keyspace. Times are Unix times in seconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -276,6 +276,7 @@ impl Planner<'_> {
             was.differences(&now).iter().any(|difference| difference.strength == Strength::Stronger);
         // An eventual keyspace always waits for its write quorum. A causal one waits only for reachable nodes.
         let mut is_stricter = (was.level, now.level) == (Level::Causal, Level::Eventual);
+        reach!("node: a causal keyspace became eventual", if is_stricter);
         bug!(STRICT_QUORUM_UNAWAITED, is_stricter = false);
         is_stronger |= is_stricter;
         bug!(STRONGER_UNAWAITED, is_stronger = false);

@@ -30,7 +30,7 @@ use crate::redis_messages::{
     Origin, Outcomes, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch, ToMachine,
 };
 use quorate_redis_data::ShardRequest;
-use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug, reach};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -296,7 +296,8 @@ impl Forwarding {
                     let request = self.forwarder.take(number).expect("it was there a moment ago").request;
                     self.repeat(context.group, request, out);
                 }
-                _ => {
+                response => {
+                    reach!("node: a missed entry may have put an element back", if matches!(response, Some(Some(_))));
                     // After a handover, the former leader still responds.
                     let sent = self.forwarder.get_mut(number).expect("it was there a moment ago");
                     sent.is_untraceable = true;

@@ -14,7 +14,7 @@ use crate::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine}
 use quorate_consensus::raft::{self, Configuration, Role};
 use quorate_membership::ClusterMetadata;
 use quorate_types::codec::Codec;
-use quorate_types::{LogIndex, NodeId, StateHash, Term, Time, bug};
+use quorate_types::{LogIndex, NodeId, StateHash, Term, Time, bug, reach};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -241,6 +241,11 @@ impl Group {
 
     /// A member that has just left gets no more heartbeats. Its clients must not wait for the next announcement.
     pub(super) fn announce_members(&mut self, now: Time, out: &mut Vec<Effect>) {
+        reach!(
+            "node: a leader announced its members because one has left",
+            if self.raft.role() == Role::Leader
+                && self.non_members.announced.members().any(|id| !self.raft.configuration().contains(id))
+        );
         bug!(LEAVER_UNINFORMED, return);
         if self.raft.role() == Role::Leader && self.raft.configuration() != &self.non_members.announced {
             self.on_new_leader(now, out);

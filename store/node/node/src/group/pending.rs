@@ -14,7 +14,7 @@
 use crate::coverage_points;
 use quorate_consensus::raft::{Proposal, ProposalId};
 use quorate_kv::envelope::stamp;
-use quorate_types::{Bytes, NodeId, Term, Time, bug};
+use quorate_types::{Bytes, NodeId, Term, Time, bug, reach};
 use std::collections::BTreeMap;
 
 /// Maximum number of waiting requests per node and group.
@@ -99,6 +99,10 @@ impl Pending {
                 // The time of an earlier leadership must not be used again, because another leader's clock may have
                 // been ahead.
                 let mut must_stamp = log_time_ns.is_some() || request.is_stamped;
+                reach!(
+                    "node: a request had the time of an earlier leadership",
+                    if request.is_stamped && log_time_ns.is_none()
+                );
                 bug!(STALE_TIME, must_stamp = log_time_ns.is_some());
                 if must_stamp {
                     let time_ns = log_time_ns.unwrap_or(0);

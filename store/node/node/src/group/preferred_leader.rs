@@ -3,7 +3,7 @@
 use super::Group;
 use crate::input::Effect;
 use quorate_consensus::raft::{self, Role};
-use quorate_types::{Time, bug};
+use quorate_types::{Time, bug, reach};
 
 impl Group {
     /// Whether this leader will hand over when its turn comes.
@@ -31,6 +31,10 @@ impl Group {
         }
         // The new replicas of a move have no vote until all of them have caught up.
         let can_lead = |member| {
+            reach!(
+                "node: the preferred leader had caught up, but had no vote",
+                if self.raft.has_caught_up(member) && !self.raft.configuration().is_voter(member)
+            );
             bug!(HANDOVER_TO_LEARNER, return self.raft.has_caught_up(member));
             self.raft.configuration().is_voter(member)
                 && self.raft.has_caught_up(member)

@@ -10,7 +10,7 @@ use crate::lane::{Claim, ReadRound, Topic};
 use crate::peer::PeerMessage;
 use crate::redis_messages::ToGroup;
 use quorate_consensus::raft::{Body, Entry, Message, Payload, Role};
-use quorate_types::{NodeId, Time, bug};
+use quorate_types::{NodeId, Time, bug, reach};
 
 /// A group is idle after this many of the longest election timeouts without requests. So claims rarely change.
 const IDLE_AFTER_TIMEOUTS: u32 = 2;
@@ -193,6 +193,7 @@ impl Group {
     pub(crate) fn confirm(&mut self, now: Time, from: NodeId, round: ReadRound) -> bool {
         let mut confirms =
             self.raft.only_confirms(from, round.term, round.commit) && !self.lost.contains(&from);
+        reach!("lane: a former leader asked to confirm a read", if round.term < self.raft.term());
         bug!(CONFIRMATION_HIDES_TERM, confirms |= round.term < self.raft.term());
         if confirms {
             self.raft.on_heard(now, from, round.term, now);

@@ -14,7 +14,7 @@ use quorate_redis_data::{Watched, as_commands};
 use quorate_resp::Reply;
 use quorate_table::TableError;
 use quorate_types::Bytes;
-use quorate_types::{Dot, LogIndex, RequestFailure, Time, VersionVector, bug};
+use quorate_types::{Dot, LogIndex, RequestFailure, Time, VersionVector, bug, reach};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -159,6 +159,7 @@ impl Replica {
         };
         // The response replaces what the session has seen, so the session gets this error once.
         let mut is_lost = seen.as_ref().is_some_and(|seen| self.core.lacks(seen));
+        reach!("node: a session has seen a write that is lost", if is_lost);
         bug!(TOKEN_IGNORED, is_lost = false);
         let executed = match request {
             ShardRequest::Transaction { .. } if is_lost => {

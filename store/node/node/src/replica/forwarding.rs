@@ -23,7 +23,7 @@ use crate::input::Effect;
 use crate::proximity::Proximity;
 use crate::redis_messages::{ForwardedRequest, Origin, RedisRequest, RedisResponse, RequestBatch};
 use quorate_redis_data::ShardRequest;
-use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug};
+use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug, reach};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -235,6 +235,7 @@ impl Forwarding {
         let quorum = batch.quorum;
         let Some(requests) = self.forwarder.receive(from, sent_at, batch) else { return Vec::new() };
         let mut may_be_duplicate = self.reopened_at.is_some_and(|reopened_at| sent_at < reopened_at);
+        reach!("node: a forwarded request was older than its replica", if may_be_duplicate);
         bug!(DUPLICATE_AFTER_RESTART, may_be_duplicate = false);
         if may_be_duplicate {
             for request in requests {

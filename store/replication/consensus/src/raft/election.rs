@@ -21,7 +21,7 @@ use super::Raft;
 use super::coverage_points;
 use super::input::{Effect, Role, WriteId};
 use super::message::{Body, Message};
-use quorate_types::{LogIndex, NodeId, Term, Time, bug};
+use quorate_types::{LogIndex, NodeId, Term, Time, bug, reach};
 use std::time::Duration;
 use votes::Votes;
 
@@ -233,7 +233,7 @@ impl Raft {
         self.restart_election_timer();
         self.request_repair(out);
         if self.is_voting() {
-            return;
+            return reach!("raft: an election timed out before the vote was on disk");
         }
         if self.role == Role::Candidate {
             coverage_points::ELECTION_TIMED_OUT.reach();
@@ -311,6 +311,7 @@ impl Raft {
         let Some(voted_at) = self.election.voted_at.take_if(|_| self.disk.has_hard_state()) else { return };
         let write_time = self.now.since(voted_at).min(self.config.election_timeout_max * BACKOFF_MAX as u32);
         if self.leader.is_none() && write_time > self.config.election_timeout_min / 2 {
+            reach!("raft: an election got more time for slow votes");
             self.election.deadline = self.election.deadline + 2 * write_time;
         }
     }

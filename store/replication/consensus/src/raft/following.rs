@@ -13,7 +13,7 @@ use super::Raft;
 use super::coverage_points;
 use super::input::{Effect, WriteId};
 use super::message::{Body, Entry, Message};
-use quorate_types::{LogIndex, NodeId, Term, bug};
+use quorate_types::{LogIndex, NodeId, Term, bug, reach};
 
 #[derive(Default)]
 pub(super) struct Following {
@@ -133,6 +133,7 @@ impl Raft {
     /// nothing: its last writes may be lost, although none is in progress.
     pub(super) fn acknowledge(&mut self, leader: NodeId, out: &mut Vec<Effect>) {
         let mut has_failed = self.disk.has_failed();
+        reach!("raft: a follower with a failed disk withheld an acknowledgment", if has_failed);
         bug!(ACKNOWLEDGE_AFTER_FAILURE, has_failed = false);
         if has_failed {
             return;

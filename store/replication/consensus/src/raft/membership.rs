@@ -21,7 +21,7 @@ use super::coverage_points;
 use super::input::Effect;
 use super::message::{Body, Payload, SnapshotMeta};
 use super::progress::ProgressState;
-use quorate_types::{LogIndex, NodeId, bug};
+use quorate_types::{LogIndex, NodeId, bug, reach};
 
 /// A new member has caught up if it lacks at most this many committed entries. Under load, these are replicated in a
 /// moment.
@@ -73,6 +73,7 @@ impl Raft {
             return;
         }
         if let Some(leadership) = &mut self.leadership {
+            reach!("raft: a leader informed a former member");
             leadership.add_follower(id, next, now);
             self.replicate_to(id, out);
         }

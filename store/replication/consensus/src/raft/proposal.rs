@@ -16,7 +16,7 @@ use super::coverage_points;
 use super::input::Effect;
 use super::log::ENTRY_OVERHEAD_BYTES;
 use super::message::{Body, ForwardId, Payload, Proposal, ProposalId, Rejection};
-use quorate_types::{NodeId, Rng, bug};
+use quorate_types::{NodeId, Rng, bug, reach};
 use std::collections::VecDeque;
 
 /// How far attempts can be reordered. Later ones are dropped, and their outcome is unknown.
@@ -133,6 +133,7 @@ impl Raft {
         let leadership = self.leadership.as_ref().expect("only a leader accepts proposals");
         // After its own removal, a leader would never learn whether later entries are committed.
         let mut is_leaving = !self.log.configuration().contains(self.config.id);
+        reach!("raft: a leader got a proposal during its own removal", if is_leaving);
         bug!(LEADER_REMOVES_ITSELF, is_leaving = false);
         if leadership.is_transferring() || is_leaving || self.is_damaged() {
             coverage_points::PROPOSALS_DURING_TRANSFER.reach();

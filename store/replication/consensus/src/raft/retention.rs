@@ -17,7 +17,7 @@ use super::input::Effect;
 use super::message::{Body, Entry};
 use super::progress::{Progress, ProgressState};
 use super::replication::Sender;
-use quorate_types::{LogIndex, NodeId, bug};
+use quorate_types::{LogIndex, NodeId, bug, reach};
 
 /// Stands for the continuous backup in a [`Need`].
 const BACKUP: NodeId = NodeId(u64::MAX);
@@ -64,6 +64,10 @@ impl Raft {
     /// keep none for the backup.
     pub(super) fn on_retain(&mut self, mut retention: Retention) {
         if let Some(need) = retention.0.iter_mut().find(|need| need.member == BACKUP) {
+            reach!(
+                "raft: a leader knew an older position of the backup",
+                if need.after < self.apply.retention.of(BACKUP).after
+            );
             need.after = need.after.max(self.apply.retention.of(BACKUP).after);
         }
         self.apply.retention = retention;

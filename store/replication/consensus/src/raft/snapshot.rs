@@ -22,7 +22,7 @@ use super::progress::{Progress, ProgressState};
 use super::replication::Sender;
 pub(super) use incoming::IncomingSnapshot;
 use incoming::{Received, Stored};
-use quorate_types::{Bytes, LogIndex, NodeId, bug};
+use quorate_types::{Bytes, LogIndex, NodeId, bug, reach};
 use std::time::Duration;
 
 /// The value of `next` in [`Body::SnapshotProgress`] after the installation.
@@ -221,6 +221,7 @@ impl Raft {
             Received::Store => {
                 // This can be the first message of a later term. The state machine must stop leading first.
                 if self.announced.0 == super::Role::Leader {
+                    reach!("raft: a leader learned of its successor by a snapshot");
                     self.announce(out);
                 }
                 out.push(Effect::StoreSnapshot { meta, sequence, data, last });

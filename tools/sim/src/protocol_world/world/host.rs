@@ -130,6 +130,7 @@ impl<C: Core> Disk<C> {
     fn stop(&mut self, power: bool, rng: &mut Rng) {
         if power {
             let kept = rng.between(self.durable as u64, self.records.len() as u64);
+            quorate_types::reach!("sim: a power failure destroyed a record", if kept < self.records.len() as u64);
             self.records.truncate(kept as usize);
         }
         self.durable = self.records.len();

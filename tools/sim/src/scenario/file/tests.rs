@@ -59,6 +59,7 @@ fn full() -> Scenario {
     Scenario {
         format: FORMAT,
         note: "a \"note\"\nof two lines".to_owned(),
+        reaches: Some("raft: a snapshot was installed".to_owned()),
         bug: Some("vote-twice".to_owned()),
         protocol: None,
         liars: Vec::new(),
@@ -82,7 +83,7 @@ fn full() -> Scenario {
 /// A minimal scenario.
 fn small() -> Scenario {
     let put = ApiCall::Put { key: 1, value: 1 };
-    let mut scenario = Scenario { note: String::new(), bug: None, noise: 0, ..full() };
+    let mut scenario = Scenario { note: String::new(), reaches: None, bug: None, noise: 0, ..full() };
     scenario.settings = Settings::plain(3);
     scenario.faults.truncate(2);
     scenario.operations = vec![Operation { at_us: 10, client: 1, node: 2, call: put }];

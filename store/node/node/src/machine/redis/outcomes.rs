@@ -15,7 +15,7 @@
 use crate::redis_messages::{Origin, Outcomes, OutcomesOfOthers, RedisRequest};
 use quorate_redis_data::{Change, Effect, ShardResponse};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, decode_whole};
-use quorate_types::{Bytes, NodeId, Term, bug};
+use quorate_types::{Bytes, NodeId, Term, bug, reach};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// No library has a name that begins like this.
@@ -166,6 +166,10 @@ impl KeptResponses {
         }
         let knows_all = before.has_whole_term && !before.has_missed_some;
         let mut since = if knows_all { before.term } else { term };
+        reach!(
+            "node: a leader knew no outcomes of the terms before the last one",
+            if knows_all && since > Term(1)
+        );
         bug!(EARLIER_OUTCOME_ASSUMED, since = Term(0));
         let informs_others = self.keeps_all && !before.has_led;
         Some((own, informs_others.then_some(OutcomesOfOthers { since, outcomes: all })))

@@ -20,7 +20,7 @@
 //! So a replica with keys that expire makes its own time durable for each leader.
 
 use quorate_redis_data::UnixMs;
-use quorate_types::{NodeId, Term, Time, bug};
+use quorate_types::{NodeId, Term, Time, bug, reach};
 use std::time::Duration;
 
 const NS_PER_MS: u64 = 1_000_000;
@@ -136,6 +136,10 @@ impl ReplicatedClock {
     /// An entry of another leader, of `term`, has this time.
     pub fn follow(&mut self, now: Time, at: UnixMs, term: Term) {
         let mut is_other_leader = term != self.term;
+        reach!(
+            "node: a restarted replica got the time of another leader",
+            if is_other_leader && self.stopped.is_some()
+        );
         bug!(TIME_OF_EARLIER_LEADER, is_other_leader = false);
         // An entry of a leader from before the restart does not show what has passed since the stop.
         if is_other_leader || self.first_term.is_some_and(|first| term >= first) {

@@ -10,7 +10,7 @@ use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{
     Command, Dataset, Effect, Group, LockId, ShardRequest, Step, TransactionId, UnixMs, Watched,
 };
-use quorate_types::{Bytes, Term, Time, bug};
+use quorate_types::{Bytes, Term, Time, bug, reach};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -158,6 +158,10 @@ impl Participant {
             .iter()
             .any(|(database, key)| dataset.is_locked(*database, key, uses.access == Access::Lock, at))
             || uses.commands.iter().any(|command| dataset.is_blocked(command, at));
+        reach!(
+            "node: the second read of a shard met a prepared transaction",
+            if is_prepared && !uses.watched.is_empty() && body.is_read()
+        );
         let must_wait = if self.is_preceded(&uses) { !uses.can_begin_again() } else { is_prepared };
         must_wait.then(|| uses.keys().cloned().collect())
     }
