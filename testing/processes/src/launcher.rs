@@ -8,6 +8,7 @@ use std::path::Path;
 /// Describes a cluster, and starts it.
 ///
 /// By default, it has three nodes on free ports of loopback, and a temporary directory that is deleted with it.
+/// The nodes are set to unequal numbers of cores, unless the environment has `QUORATE_CORES`.
 #[derive(Clone)]
 #[must_use]
 pub struct Launcher {

@@ -12,6 +12,9 @@ use std::path::PathBuf;
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 
+/// A measurement sets it, so that all nodes use the cores that they really have.
+const CORES_VARIABLE: &str = "QUORATE_CORES";
+
 /// A node. Its process is killed when this is dropped.
 ///
 /// A change of a public field takes effect at the next start.
@@ -29,6 +32,7 @@ pub struct Node {
     pub flags: Vec<String>,
     /// The peer addresses through which it joins. An initial member has none.
     pub(crate) join: Vec<String>,
+    cores: usize,
     wrapper: Vec<OsString>,
     // Fields are dropped in this order: the process before its disk, and the disk before the directory.
     process: Option<Process>,
@@ -50,6 +54,7 @@ impl Node {
             program: options.program.clone(),
             flags: Vec::new(),
             join: Vec::new(),
+            cores: setup.next_cores(),
             wrapper: Vec::new(),
             process: None,
             _proxy: hidden.map(|hidden| Proxy::start(setup.links.clone(), &addresses.peer, hidden)),
@@ -199,6 +204,9 @@ impl Node {
         command.args(["serve", "--name", &self.name, "--data-dir"]).arg(&self.data);
         command.args(["--listen-client", &self.addresses.client, "--listen-redis", &self.addresses.redis]);
         command.args(["--listen-peer", &self.listen_peer, "--cluster", &self.members]);
+        if std::env::var_os(CORES_VARIABLE).is_none() {
+            command.env(CORES_VARIABLE, self.cores.to_string());
+        }
         if !self.join.is_empty() {
             command.args(["--join", &self.join.join(",")]);
         }

@@ -8,12 +8,15 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use tempfile::TempDir;
 
 const CONFIG_FILE: &str = "quorate.toml";
 const PASSWORD_FILE: &str = "root-password";
 /// It only ends a test that fails, so it suffices on a busy machine.
 const COMMAND_TIMEOUT: &str = "30s";
+/// What the nodes take for their numbers of cores, in turn. So they have unequal numbers of lanes on any machine.
+const CORES: [usize; 4] = [2, 4, 8, 1];
 
 /// The methods of the launcher describe each option.
 #[derive(Clone, Default)]
@@ -36,6 +39,7 @@ pub(crate) struct Setup {
     pub(crate) options: Options,
     pub(crate) dir: PathBuf,
     pub(crate) links: Arc<Links>,
+    node_count: AtomicUsize,
     _temporary: Option<TempDir>,
 }
 
@@ -62,11 +66,16 @@ impl Setup {
         if options.has_movable_clocks {
             clock::compile(&dir);
         }
-        Setup { options, dir, links: Arc::default(), _temporary: temporary }
+        Setup { options, dir, links: Arc::default(), node_count: AtomicUsize::new(0), _temporary: temporary }
     }
 
     pub(crate) fn addresses(&self, at: usize) -> Addresses {
         self.options.addresses.map_or_else(Addresses::free, |addresses| addresses(at))
+    }
+
+    /// The number of cores for one more node.
+    pub(crate) fn next_cores(&self) -> usize {
+        CORES[self.node_count.fetch_add(1, Ordering::Relaxed) % CORES.len()]
     }
 
     pub(crate) fn ca_file(&self) -> PathBuf {
