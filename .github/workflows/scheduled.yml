@@ -22,51 +22,53 @@ jobs:
           - deny --advisories
           - fuzz
           - sim --duration 120m
-          - backup
-          - chaos-clients
-          - chart
-          - console
-          - etcd-diff
-          - etcd-programs
-          - etcd-suite
-          - gameday none/nothing none/nightly-snapshot none/rolling-restart none/undo-key none/rotate-password none/grow-and-delete
-          - gameday killed/nothing disk-full/nothing disk-unmounted/nothing drops-large-packets/nothing leaked-connections/nothing stale-password/nothing
-          - gateway-speed
-          - health
-          - health --quiet-for 10m
-          - kafka
-          - kafka --tansu
-          - openapi
-          - performance --quick
-          - redis-diff
-          - redis-diff --shards
-          - redis-memory
-          - redis-packages
-          - redis-packages --shards
-          - redis-smoke
-          - redis-suite
-          - redis-suite --shards
-          - faults
-          - faults --seconds 25 --only /register
-          - broken-link
-          - redis-failover
-          - redis-partition
-          - scaling
-          - growth
-          - jobs
-          - healing
-          - neighbor
-          - split-speed
-          - instructions
-          - saga-timers
-          - saga-timers --backlog
-          - shop
-          - soak --minutes 60
-          - teams programs
-          - teams flood
-          - teams idle
-          - upgrade
-          - doc-commands
+          - gameday --all --part 1/8
+          - gameday --all --part 2/8
+          - gameday --all --part 3/8
+          - gameday --all --part 4/8
+          - gameday --all --part 5/8
+          - gameday --all --part 6/8
+          - gameday --all --part 7/8
+          - gameday --all --part 8/8
+          - trial backup
+          - compat chaos-clients
+          - compat chart
+          - trial console
+          - compat etcd-diff
+          - compat etcd-programs
+          - compat etcd-suite
+          - bench gateway-speed
+          - trial health
+          - trial health --quiet-for 10m
+          - compat kafka
+          - compat kafka --tansu
+          - compat openapi
+          - bench performance --quick
+          - compat redis-diff
+          - compat redis-diff --shards
+          - bench redis-memory
+          - compat redis-packages
+          - compat redis-packages --shards
+          - compat redis-smoke
+          - compat redis-suite
+          - compat redis-suite --shards
+          - compat redis-failover
+          - compat redis-partition
+          - trial growth
+          - trial jobs
+          - trial healing
+          - trial neighbor
+          - bench split-speed
+          - bench instructions
+          - bench saga-timers
+          - bench saga-timers --backlog
+          - trial shop
+          - trial soak --minutes 60
+          - trial teams programs
+          - trial teams flood
+          - trial teams idle
+          - compat upgrade
+          - trial doc-commands
     runs-on: ubuntu-24.04
     # The tests install Debian packages, and create network namespaces.
     container:

@@ -16,6 +16,8 @@ const PROFILE: &str = "ci";
 /// The niceness of work that a later step needs, and of work that none needs.
 const NEEDED_SOON: &str = "10";
 const NEEDED_LAST: &str = "19";
+/// They take less than five minutes. The scheduled workflow runs all others.
+const GAME_DAY_PAIRS: [&str; 2] = ["killed/nothing", "partitioned/nothing"];
 /// A test needs one of these to start a server.
 const FOR_SERVERS: [&str; 3] = ["tokio", "quorate-processes", "quorate-redis-oracle"];
 
@@ -59,7 +61,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     // These steps measure times, so nothing runs beside them.
     report.step("commands", || ci.trial("doc-commands", &[]))?;
     report.step("neighbor", || ci.trial("neighbor", &["--smoke"]))?;
-    report.step("faults", || ci.trial("faults", &["--smoke"]))?;
+    report.step("gameday", || ci.trial(interop::GAMEDAY, &GAME_DAY_PAIRS))?;
     if is_full {
         for name in ["etcd-suite", "kafka", "chart", "healing"] {
             report.step(name, || ci.trial(name, &[]))?;
@@ -150,10 +152,9 @@ impl Ci<'_> {
         for (name, task) in [("site", "docs"), ("deny", "deny")] {
             started.push(self.start(name, with_niceness(NEEDED_SOON, Command::new(&xtask).arg(task)))?);
         }
-        for (name, arguments) in steps::SMOKE {
-            started
-                .push(self.start(name, with_niceness(NEEDED_LAST, Command::new(&quorate).args(arguments)))?);
-        }
+        started.push(
+            self.start("smoke", with_niceness(NEEDED_LAST, Command::new(&quorate).args(steps::SMOKE)))?,
+        );
         Ok(started)
     }
 

@@ -1,10 +1,9 @@
 //! All commands of `cargo xtask`.
 
-use crate::interop::{self, INTEROP_TESTS};
+use crate::interop::{self, BENCH, COMPAT, GAMEDAY, TRIAL};
 use crate::{ci, deny, fuzz, release, sim, site, steps, tidy};
 use std::path::Path;
 
-/// A command that this program runs itself.
 struct Command {
     name: &'static str,
     about: &'static str,
@@ -12,7 +11,7 @@ struct Command {
 }
 
 /// In the order of `cargo xtask help`.
-const COMMANDS: [Command; 8] = [
+const COMMANDS: [Command; 12] = [
     Command {
         name: "ci",
         about: "run all checks for a change, without changing files; `--full` adds the slow ones",
@@ -40,6 +39,26 @@ const COMMANDS: [Command; 8] = [
         run: sim::run,
     },
     Command {
+        name: "gameday",
+        about: "run a procedure on a full cluster with a degraded node: `CONDITION/PROCEDURE`, `--seed N`, `--each`, `--all` or `--list`",
+        run: |root, arguments| interop::run(root, GAMEDAY, arguments),
+    },
+    Command {
+        name: "compat",
+        about: "test Quorate beside other servers, and with their clients; without a name, list the trials",
+        run: |root, arguments| interop::run_named(root, COMPAT, arguments),
+    },
+    Command {
+        name: "bench",
+        about: "measure speed and memory; without a name, list the measurements",
+        run: |root, arguments| interop::run_named(root, BENCH, arguments),
+    },
+    Command {
+        name: "trial",
+        about: "test one feature on real nodes, where the game day cannot; without a name, list the trials",
+        run: |root, arguments| interop::run_named(root, TRIAL, arguments),
+    },
+    Command {
         name: "fuzz",
         about: "search for inputs that break a parser, five minutes for each target; needs a C++ compiler",
         run: fuzz::run,
@@ -53,26 +72,21 @@ const COMMANDS: [Command; 8] = [
 
 /// The names of all commands with a line about each.
 pub fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let own = COMMANDS.iter().map(|command| (command.name, command.about));
-    own.chain(INTEROP_TESTS.iter().map(|test| (test.name, test.about)))
+    COMMANDS.iter().map(|command| (command.name, command.about))
 }
 
-/// Whether to print help instead of running the command. `sim` and `fuzz` handle `--help` themselves.
+/// Whether to print help instead of running the command. Some commands handle `--help` themselves.
 fn asks_for_help(name: &str, arguments: &[String]) -> bool {
-    !["sim", "fuzz"].contains(&name)
-        && arguments.iter().any(|argument| argument == "--help" || argument == "-h")
+    !["sim", "fuzz", "compat", "bench", "trial"].contains(&name)
+        && arguments.iter().any(|argument| interop::is_help(argument))
 }
 
 /// Runs a command; `None` if it does not exist.
 pub fn run(root: &Path, name: &str, arguments: &[String]) -> Option<Result<(), String>> {
+    let command = COMMANDS.iter().find(|command| command.name == name)?;
     if asks_for_help(name, arguments) {
-        let (_, about) = all().find(|(known, _)| *known == name)?;
-        println!("cargo xtask {name}: {about}");
+        println!("cargo xtask {name}: {}", command.about);
         return Some(Ok(()));
     }
-    if let Some(command) = COMMANDS.iter().find(|command| command.name == name) {
-        return Some((command.run)(root, arguments));
-    }
-    let test = INTEROP_TESTS.iter().find(|test| test.name == name)?;
-    Some(interop::run(root, test.name, arguments))
+    Some((command.run)(root, arguments))
 }

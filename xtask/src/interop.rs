@@ -11,16 +11,15 @@ pub const EXIT_SKIPPED: i32 = 4;
 pub struct Trial {
     /// Its name on the command line.
     pub name: &'static str,
-    /// Its description in `cargo xtask help`.
+    /// Its description in the help of its group.
     pub about: &'static str,
 }
 
-/// All tests, in the order of `cargo xtask help`. Each is a command of the program.
-pub const INTEROP_TESTS: [Trial; 35] = [
-    Trial {
-        name: "backup",
-        about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
-    },
+/// The command of the program that has a command of `cargo xtask` to itself.
+pub const GAMEDAY: &str = "gameday";
+
+/// Trials with the servers and clients of others.
+pub const COMPAT: &[Trial] = &[
     Trial {
         name: "chaos-clients",
         about: "run client libraries for Toxiproxy against `quorate chaos`, and experiments with Chaos Toolkit",
@@ -28,10 +27,6 @@ pub const INTEROP_TESTS: [Trial; 35] = [
     Trial {
         name: "chart",
         about: "install, scale, back up and restore the Helm chart with a real API server, and run the compose file",
-    },
-    Trial {
-        name: "console",
-        about: "use the console and the lab in Chromium, and check the types of their scripts",
     },
     Trial {
         name: "etcd-diff",
@@ -46,53 +41,28 @@ pub const INTEROP_TESTS: [Trial; 35] = [
         about: "run the tests of an etcd client library against three nodes, in plain text and over TLS",
     },
     Trial {
-        name: "gameday",
-        about: "run a procedure on a full cluster with a degraded node: `CONDITION/PROCEDURE`, `--seed N`, `--each`, `--all` or `--list`",
-    },
-    Trial { name: "gateway-speed", about: "compare `quorate service gateway` with nginx and HAProxy" },
-    Trial {
-        name: "healing",
-        about: "damage each kind of file (`disks`), leave no good copy (`stuck`), run the manual's commands on several machines (`manual`), or measure scrubbing (`scrub`)",
-    },
-    Trial {
-        name: "health",
-        about: "cause faults on real clusters, and check their findings; `--quiet-for 10m` expects none under load and in a rolling restart",
-    },
-    Trial {
-        name: "instructions",
-        about: "count the instructions of Redis commands, and fail above their limits",
-    },
-    Trial {
-        name: "jobs",
-        about: "interrupt each kind of job in each phase, measure conversions, imports and restores, and run Patroni and Kubernetes through them; `--only` runs one part",
-    },
-    Trial {
         name: "kafka",
         about: "send scores from a database through Kafka into a leaderboard, while all programs are killed; `--tansu` uses a real broker",
-    },
-    Trial {
-        name: "neighbor",
-        about: "send every command, RPC and route in harmful shapes while another tenant works; `--minutes 60`, `--only REGEX`, `--smoke`",
     },
     Trial {
         name: "openapi",
         about: "send generated requests to a node and to sidecars with schemathesis, and compare the responses with the description",
     },
     Trial {
-        name: "performance",
-        about: "measure Quorate beside etcd, Valkey and Redis, and write the page on performance; `--quick` only checks that this works",
-    },
-    Trial {
         name: "redis-diff",
         about: "send the same commands to Redis and to a cluster, and compare the responses; `--shards` uses a keyspace with shards",
     },
     Trial {
-        name: "redis-memory",
-        about: "measure the memory of each Redis type beside Valkey, and what is left after deleting",
+        name: "redis-failover",
+        about: "cut off or kill the leader, and check that clients of Redis Sentinel and Redis Cluster find the next one",
     },
     Trial {
         name: "redis-packages",
         about: "run libraries that use Redis, unmodified, on a cluster; `--shards` uses a keyspace with shards",
+    },
+    Trial {
+        name: "redis-partition",
+        about: "let Redis client libraries write to both sides of a partition, and compare all members afterwards",
     },
     Trial {
         name: "redis-smoke",
@@ -103,36 +73,69 @@ pub const INTEROP_TESTS: [Trial; 35] = [
         about: "run Redis' own tests against Redis and a cluster; `--shards` uses a keyspace with shards, `--redis-py` runs the tests of that library",
     },
     Trial {
-        name: "faults",
-        about: "test real clusters under faults, and check every history; `--system both` compares with etcd",
+        name: "upgrade",
+        about: "upgrade three nodes of an older commit one by one, while a client writes; a COMMIT selects another one",
+    },
+];
+
+/// Measurements.
+pub const BENCH: &[Trial] = &[
+    Trial { name: "gateway-speed", about: "compare `quorate service gateway` with nginx and HAProxy" },
+    Trial {
+        name: "instructions",
+        about: "count the instructions of Redis commands, and fail above their limits",
     },
     Trial {
-        name: "broken-link",
-        about: "cut each link between four nodes, and measure how long their clients wait",
+        name: "performance",
+        about: "measure Quorate beside etcd, Valkey and Redis, and write the page on performance; `--quick` only checks that this works",
     },
     Trial {
-        name: "redis-failover",
-        about: "cut off or kill the leader, and check that clients of Redis Sentinel and Redis Cluster find the next one",
+        name: "redis-memory",
+        about: "measure the memory of each Redis type beside Valkey, and what is left after deleting",
     },
     Trial {
-        name: "redis-partition",
-        about: "let Redis client libraries write to both sides of a partition, and compare all members afterwards",
+        name: "saga-timers",
+        about: "measure what a million waiting sagas cost, and how late timers fire; `--backlog`: behind a dead service",
     },
     Trial {
-        name: "scaling",
-        about: "add, remove and kill nodes of a cluster of twelve, while clients use a keyspace with shards",
+        name: "split-speed",
+        about: "measure the CPU time of one shard with `replicas`, and how long a split of `--shard-mib 1024` delays requests",
+    },
+];
+
+/// Trials of one feature, which need a cluster of their own.
+pub const TRIAL: &[Trial] = &[
+    Trial {
+        name: "backup",
+        about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
+    },
+    Trial {
+        name: "console",
+        about: "use the console and the lab in Chromium, and check the types of their scripts",
+    },
+    Trial {
+        name: "doc-commands",
+        about: "run all commands in README and docs, or only those in the given documents",
     },
     Trial {
         name: "growth",
         about: "grow from three nodes and one shard to `--nodes 9` with `--split-mib 16`, kill one for good, and check the history",
     },
     Trial {
-        name: "split-speed",
-        about: "measure the CPU time of one shard with `replicas`, and how long a split of `--shard-mib 1024` delays requests",
+        name: "healing",
+        about: "damage each kind of file (`disks`), leave no good copy (`stuck`), run the manual's commands on several machines (`manual`), or measure scrubbing (`scrub`)",
     },
     Trial {
-        name: "saga-timers",
-        about: "measure what a million waiting sagas cost, and how late timers fire; `--backlog`: behind a dead service",
+        name: "health",
+        about: "cause faults on real clusters, and check their findings; `--quiet-for 10m` expects none under load and in a rolling restart",
+    },
+    Trial {
+        name: "jobs",
+        about: "interrupt each kind of job in each phase, measure conversions, imports and restores, and run Patroni and Kubernetes through them; `--only` runs one part",
+    },
+    Trial {
+        name: "neighbor",
+        about: "send every command, RPC and route in harmful shapes while another tenant works; `--minutes 60`, `--only REGEX`, `--smoke`",
     },
     Trial {
         name: "shop",
@@ -146,15 +149,37 @@ pub const INTEROP_TESTS: [Trial; 35] = [
         name: "teams",
         about: "run unchanged programs of two teams (`programs`), flood one keyspace (`flood`), or measure 100 idle keyspaces (`idle`)",
     },
-    Trial {
-        name: "upgrade",
-        about: "upgrade three nodes of an older commit one by one, while a client writes; a COMMIT selects another one",
-    },
-    Trial {
-        name: "doc-commands",
-        about: "run all commands in README and docs, or only those in the given documents",
-    },
 ];
+
+/// All other commands of the program.
+pub fn trials() -> impl Iterator<Item = &'static Trial> {
+    COMPAT.iter().chain(BENCH).chain(TRIAL)
+}
+
+/// Runs the trial of this group that the first argument names. Without a name, or with `--help`, it describes them.
+///
+/// # Errors
+/// If the group has no such trial, or as [`run`].
+pub fn run_named(root: &Path, group: &[Trial], arguments: &[String]) -> Result<(), String> {
+    let name = arguments.first().filter(|name| !is_help(name));
+    let trial = group.iter().find(|trial| name.is_some_and(|name| name == trial.name));
+
+    match trial {
+        Some(trial) if arguments.iter().any(|argument| is_help(argument)) => println!("{}", trial.about),
+        Some(trial) => return run(root, trial.name, &arguments[1..]),
+        None => {
+            group.iter().for_each(|trial| println!("{:<16} {}", trial.name, trial.about));
+            if let Some(name) = name {
+                return Err(format!("`{name}` is none of these"));
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn is_help(argument: &str) -> bool {
+    argument == "--help" || argument == "-h"
+}
 
 /// Builds the program and runs a test.
 ///
@@ -163,7 +188,13 @@ pub const INTEROP_TESTS: [Trial; 35] = [
 pub fn run(root: &Path, name: &str, arguments: &[String]) -> Result<(), String> {
     let start = ["run", "--quiet", "--locked", "--bin", "interop", "--", name];
     let arguments = arguments.iter().map(String::as_str);
-    steps::cargo(root, &start.into_iter().chain(arguments).collect::<Vec<_>>(), &[])
+
+    // Otherwise, the launcher gives the nodes unequal numbers of cores.
+    let cores = std::thread::available_parallelism().map_or(1, usize::from).to_string();
+    let is_measurement = BENCH.iter().any(|trial| trial.name == name);
+    let environment = is_measurement.then_some(("QUORATE_CORES", cores.as_str()));
+
+    steps::cargo(root, &start.into_iter().chain(arguments).collect::<Vec<_>>(), environment.as_slice())
 }
 
 /// The command for a test with the servers under test. Both programs are in the directory `programs`, where `cargo
@@ -193,14 +224,14 @@ pub fn has_not_failed(ended: &ExitStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::INTEROP_TESTS;
+    use super::trials;
 
     #[test]
     fn the_scheduled_workflow_runs_each_trial() {
         let workflow = include_str!("../../.github/workflows/scheduled.yml");
-        let commands = workflow.lines().filter_map(|line| line.trim().strip_prefix("- ")?.split(' ').next());
+        let commands = workflow.lines().filter_map(|line| line.trim().strip_prefix("- ")?.split(' ').nth(1));
         let commands: Vec<&str> = commands.collect();
-        for trial in INTEROP_TESTS {
+        for trial in trials() {
             assert!(commands.contains(&trial.name), "add `{}` to scheduled.yml", trial.name);
         }
     }

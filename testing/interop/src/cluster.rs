@@ -4,9 +4,6 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Declares database 0 of Redis clients as a linearizable keyspace whose shards are on three nodes each.
-pub const WITH_SHARDS: &str = "[[keyspace]]\nname = \"sharded\"\nlevel = \"linearizable\"\ndata = \"redis\"\nselect = 0\nreplicas = 3\n";
-
 /// Creates an empty directory at `dir`, and deletes its old content.
 ///
 /// # Errors

@@ -1,4 +1,4 @@
-//! `cargo xtask doc-commands`: runs every `sh` block in the README and docs.
+//! `cargo xtask trial doc-commands`: runs every `sh` block in the README and docs.
 //!
 //! **Problem.** Commands in documents stop working, and new users are the first to notice. **Idea.** This runs the
 //! blocks of each document in order, in one directory, with `quorate` in the path. Servers that a block starts keep
@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! <!-- sh: not run: REASON -->   the block needs something that is not here
-//! <!-- sh: on machines -->       `cargo xtask healing manual` runs the block
+//! <!-- sh: on machines -->       `cargo xtask trial healing manual` runs the block
 //! <!-- sh: until stopped -->     the block runs until the reader stops it; servers of `quorate` need no comment
 //! <!-- sh: exits with 1 -->      that is its exit code
 //! <!-- sh: first: COMMAND -->    what the reader has done before this part, such as `quorate up`
@@ -39,7 +39,7 @@ const POLL: Duration = Duration::from_millis(10);
 const USED: [&str; 7] = ["clients", "examples", "keyspaces.toml", "services", "store", "testing", "tools"];
 /// Other programs. Blocks that need a missing one are skipped, which fails with `CI=true`.
 const TOOLS: [&str; 7] = ["curl", "etcdctl", "node", "openssl", "psql", "python3", "redis-cli"];
-/// These may be missing in CI, too. `cargo xtask etcd-programs` tests them.
+/// These may be missing in CI, too. `cargo xtask compat etcd-programs` tests them.
 const LARGE_TOOLS: [&str; 3] = ["kube-apiserver", "kubectl", "vault"];
 
 /// Runs the blocks of all documents, or of the given ones.

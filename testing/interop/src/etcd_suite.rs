@@ -1,4 +1,4 @@
-//! `cargo xtask etcd-suite`: runs the tests of an etcd client library, unmodified, against a Quorate cluster.
+//! `cargo xtask compat etcd-suite`: runs the tests of an etcd client library, unmodified, against a Quorate cluster.
 //!
 //! The source of the library comes from the package registry, through a temporary package that depends on it. Its tests
 //! expect etcd on the standard port, so a Quorate cluster uses that port. `cases` lists for each test what it needs of

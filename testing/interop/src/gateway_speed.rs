@@ -1,4 +1,4 @@
-//! `cargo xtask gateway-speed`: measures `quorate service gateway` beside nginx and HAProxy as plain proxies.
+//! `cargo xtask bench gateway-speed`: measures `quorate service gateway` beside nginx and HAProxy as plain proxies.
 //!
 //! **Problem.** Requests per second depend on how many cores the load generator leaves. **Idea.** Each proxy gets one
 //! thread, the same load and the same web server behind it, and its CPU time for each request is measured, too. Then

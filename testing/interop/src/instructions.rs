@@ -1,4 +1,4 @@
-//! `cargo xtask instructions`: fails if a Redis command takes more instructions than its limit.
+//! `cargo xtask bench instructions`: fails if a Redis command takes more instructions than its limit.
 //!
 //! **Problem:** times vary too much to show that a change costs a tenth more.
 //!

@@ -16,7 +16,6 @@ mod etcd;
 mod etcd_diff;
 mod etcd_programs;
 mod etcd_suite;
-mod faults;
 mod gameday;
 mod gateway_speed;
 mod healing;
@@ -28,12 +27,14 @@ mod launcher;
 mod libraries;
 mod namespaces;
 mod neighbor;
+mod network;
 mod openapi;
 mod performance;
 mod process;
 mod redis_cluster;
 mod redis_diff;
 mod redis_differences;
+mod redis_faults;
 mod redis_packages;
 mod redis_smoke;
 mod redis_suite;
@@ -50,7 +51,7 @@ use xtask::conda;
 type Run = fn(&Path, &[String]) -> Result<(), String>;
 
 /// `xtask help` describes each.
-const COMMANDS: [(&str, Run); 35] = [
+const COMMANDS: [(&str, Run); 32] = [
     ("backup", backup::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
@@ -74,11 +75,8 @@ const COMMANDS: [(&str, Run); 35] = [
     ("redis-packages", redis_packages::run),
     ("redis-smoke", redis_smoke::run),
     ("redis-suite", redis_suite::run),
-    ("faults", faults::run),
-    ("broken-link", faults::broken_link::run),
-    ("redis-failover", faults::redis_failover::run),
-    ("redis-partition", faults::redis_clients::run),
-    ("scaling", faults::scaling::run),
+    ("redis-failover", redis_faults::failover::run),
+    ("redis-partition", redis_faults::partition::run),
     ("growth", splits::growth),
     ("split-speed", splits::speed),
     ("shop", shop::run),
@@ -115,7 +113,8 @@ mod tests {
     /// With an integration test, `cargo test` would build this large program twice.
     #[test]
     fn xtask_names_every_test() {
-        let named: BTreeSet<&str> = xtask::interop::INTEROP_TESTS.iter().map(|test| test.name).collect();
+        let named: BTreeSet<&str> =
+            xtask::interop::trials().map(|trial| trial.name).chain([xtask::interop::GAMEDAY]).collect();
         assert_eq!(BTreeSet::from(super::COMMANDS.map(|(name, _)| name)), named);
     }
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask redis-diff`: sends the same commands to Redis 8.8 and to a cluster.
+//! `cargo xtask compat redis-diff`: sends the same commands to Redis 8.8 and to a cluster.
 //!
 //! Random sequences come from seeds (`quorate-redis-oracle`) and are sent with both versions of the protocol. Responses
 //! must have the same bytes. Where Redis leaves the response open, any allowed one is accepted, and counted with the

@@ -1,4 +1,4 @@
-//! `cargo xtask redis-smoke`: the short forms of `redis-diff`, `redis-suite` and `redis-packages`.
+//! `cargo xtask compat redis-smoke`: the short forms of `redis-diff`, `redis-suite` and `redis-packages`.
 //!
 //! Starting a cluster takes longer than they do, so they share one of each kind.
 

@@ -1,4 +1,4 @@
-//! `cargo xtask upgrade`: upgrades the members of a cluster one by one, while a client writes.
+//! `cargo xtask compat upgrade`: upgrades the members of a cluster one by one, while a client writes.
 //!
 //! **Problem.** Tests of one build cannot show that two releases understand each other. **Idea.** The oldest commit
 //! that a node can be upgraded from is built from the repository's history, and three of its nodes are replaced one by

@@ -6,7 +6,7 @@
 //! which replies are valid where Redis is not deterministic (`compare.rs` lists these cases, with reasons). An endpoint
 //! gets the same commands and is checked in the same way.
 //!
-//! This crate is for tests and for `cargo xtask redis-diff`. It panics if a comparison cannot continue.
+//! This crate is for tests and for `cargo xtask compat redis-diff`. It panics if a comparison cannot continue.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "what cannot go on has failed, and the place says why")]

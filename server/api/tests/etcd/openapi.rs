@@ -1,4 +1,4 @@
-//! The OpenAPI description is true, and the manual shows it. `cargo xtask openapi` tries many more requests.
+//! The OpenAPI description is true, and the manual shows it. `cargo xtask compat openapi` tries many more requests.
 
 use super::json_api::send;
 use super::{Fixture, serve_with};

@@ -20,7 +20,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 ACCOUNTS = [f"account:{number}" for number in range(50)]
-parser = argparse.ArgumentParser(prog="cargo xtask backup")
+parser = argparse.ArgumentParser(prog="cargo xtask trial backup")
 for program in ["quorate", "garage", "benchmark"]:
     parser.add_argument(program)
 parser.add_argument("--only", choices=["faults", "gap", "speed"])

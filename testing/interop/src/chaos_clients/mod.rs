@@ -1,5 +1,5 @@
-//! `cargo xtask chaos-clients`: runs client libraries for Toxiproxy, unmodified, against `quorate chaos`, and the same
-//! experiments with Chaos Toolkit and `quorate chaos experiment`.
+//! `cargo xtask compat chaos-clients`: runs client libraries for Toxiproxy, unmodified, against `quorate chaos`, and
+//! the same experiments with Chaos Toolkit and `quorate chaos experiment`.
 
 use crate::libraries::Libraries;
 use quorate_processes::{Process, free_address};

@@ -1,7 +1,7 @@
 //! Runs commands as the container image would: without other files, without privileges, and with their own address.
 
 use crate::cluster::empty_dir;
-use crate::faults::network;
+use crate::network;
 use crate::process::output;
 use std::collections::BTreeMap;
 use std::fs;

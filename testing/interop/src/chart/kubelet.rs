@@ -6,7 +6,7 @@ use super::container::{Container, Image, USER, volume};
 use super::{NAMESPACE, NETWORKS, items, strings, text};
 use crate::cluster::empty_dir;
 use crate::etcd_programs::kubernetes::TOKEN;
-use crate::faults::network;
+use crate::network;
 use crate::process::output;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use quorate_processes::Process;

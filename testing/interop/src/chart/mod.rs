@@ -1,4 +1,4 @@
-//! `cargo xtask chart`: tests the Helm chart and the compose file, without a container engine.
+//! `cargo xtask compat chart`: tests the Helm chart and the compose file, without a container engine.
 //!
 //! **Problem.** Valid YAML does not show that a cluster starts, grows or can be restored. **Idea.** Helm works with a
 //! real API server and real controllers. A small replacement for the kubelet runs the pods that they create, as
@@ -12,8 +12,8 @@ mod release;
 use crate::etcd::{Binaries, System};
 use crate::etcd_programs::kubernetes::{self, start_api, start_component};
 use crate::etcd_programs::stage::{Stage, check, write};
-use crate::faults::network;
 use crate::namespaces::{self, INSIDE};
+use crate::network;
 use crate::process::output;
 use container::Image;
 use kubelet::Kubelet;

@@ -4,7 +4,7 @@ use super::NAMESPACE;
 use super::kubelet::Kubelet;
 use crate::etcd_programs::kubernetes::Client;
 use crate::etcd_programs::stage::{check, retry, write};
-use crate::faults::network;
+use crate::network;
 use crate::process::output;
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! `cargo xtask console`: uses the console and the lab in Chromium, as a person would, and checks the types of their
-//! scripts.
+//! `cargo xtask trial console`: uses the console and the lab in Chromium, as a person would, and checks the types of
+//! their scripts.
 
 use crate::libraries::Libraries;
 use quorate_processes::{Launcher, Process, free_address};

@@ -119,7 +119,7 @@ fn said(comment: &str) -> Option<Run> {
         return Some(Run::ToItsEnd { exit_code: code.parse().ok()? });
     }
     match comment {
-        "on machines" => Some(Run::Not("`cargo xtask healing manual` runs it".to_owned())),
+        "on machines" => Some(Run::Not("`cargo xtask trial healing manual` runs it".to_owned())),
         "until stopped" => Some(Run::UntilStopped),
         "in each terminal" => Some(Run::InEachTerminal),
         _ => None,

@@ -1,4 +1,4 @@
-//! `cargo xtask etcd-diff`: makes the same requests to etcd and to Quorate, and compares the responses.
+//! `cargo xtask compat etcd-diff`: makes the same requests to etcd and to Quorate, and compares the responses.
 //!
 //! **Problem.** A compatible server responds exactly like etcd, and only etcd itself shows what that is. **Idea.** One
 //! empty server of each system gets the same script: command lines of etcd's client, and messages. The responses are

@@ -1,4 +1,4 @@
-//! The options of `cargo xtask etcd-diff`.
+//! The options of `cargo xtask compat etcd-diff`.
 
 use super::SCRIPTS;
 use crate::etcd;

@@ -1,4 +1,4 @@
-//! `cargo xtask etcd-programs`: runs programs that store their data in etcd, unmodified, on three nodes.
+//! `cargo xtask compat etcd-programs`: runs programs that store their data in etcd, unmodified, on three nodes.
 //!
 //! **Problem.** Kubernetes and Vault use more of etcd than the tests of its clients, and old programs contain old
 //! clients. **Idea.** The real servers do their main jobs, even while nodes crash. With `--system etcd`, they do the

@@ -5,6 +5,7 @@ import collections
 import contextlib
 import itertools
 import json
+import math
 import os
 import random
 import subprocess
@@ -39,6 +40,8 @@ class Application:
     pause_s = 3
     # Its own program, if it has one.
     process = None
+    # Whether its clients need a node that reaches a majority.
+    needs_majority = True
 
     def __init__(self, cluster):
         self.cluster = cluster
@@ -83,9 +86,20 @@ class Bank(Application):
     user = "bank"
     accounts = [f"account:{number}" for number in range(16)]
 
+    def __init__(self, cluster):
+        super().__init__(cluster)
+        # For each node: the last count of its transfers, and the number of the step that has returned it.
+        self.counted = collections.defaultdict(lambda: (0, -1))
+
     def step(self, client, node, number):
         source, target = random.sample(self.accounts, 2)
-        client.pipeline().decrby(source, 5).incrby(target, 5).execute()
+        *_, count = client.pipeline().decrby(source, 5).incrby(target, 5).incr(f"transfers:{node}").execute()
+
+        # Only this client writes its counter. Each step between the two has failed, and may have counted.
+        last_count, last_number = self.counted[node]
+        if not 1 <= count - last_count <= number - last_number:
+            self.violations.append(f"{number - last_number} transfers have changed a count from {last_count} to {count}")
+        self.counted[node] = count, number
         self.violations.extend(self.check(client))
 
     def audit(self):
@@ -144,6 +158,61 @@ class Sessions(Application):
         return [f"{len(missing)} of {len(self.lasting)} sessions are missing"] if missing else []
 
 
+class Carts(Application):
+    """Adds to a set and a counter in a causal keyspace. All nodes must agree in the end."""
+
+    user = "sessions"
+    needs_majority = False
+
+    def __init__(self, cluster):
+        super().__init__(cluster)
+        self.sent = set()
+        self.acknowledged = set()
+
+    def step(self, client, node, number):
+        item = f"{node}-{number}".encode()
+        self.sent.add(item)
+        client.pipeline(transaction=False).sadd("cart", item).incr("visits").execute()
+        self.acknowledged.add(item)
+
+    def audit(self):
+        clients = [self.cluster.redis(self.user, machine) for machine in self.cluster.serving()]
+
+        def views():
+            return {(frozenset(client.smembers("cart")), int(client.get("visits") or 0)) for client in clients}
+
+        until("all nodes have the same cart", lambda: len(views()) == 1)
+        items, visits = views().pop()
+        if not self.acknowledged <= items <= self.sent:
+            yield f"the cart lacks {self.acknowledged - items or 'nothing'}, and has {items - self.sent or 'nothing'} too much"
+        if not len(self.acknowledged) <= visits <= len(self.sent):
+            yield f"{len(self.acknowledged)} of {len(self.sent)} visits were acknowledged, but the count is {visits}"
+
+
+class Tokens(Application):
+    """Writes keys that expire soon. None may be read much later."""
+
+    user = "lists"
+    ttl_s = 3
+    # For clocks that differ, and for a busy computer.
+    slack_s = 8
+
+    def __init__(self, cluster):
+        super().__init__(cluster)
+        # For each node: its last key, and when the write was acknowledged.
+        self.written = {}
+
+    def step(self, client, node, number):
+        key, written_at = self.written.get(node, ("list:token", time.monotonic()))
+        age_s = time.monotonic() - written_at
+        if client.exists(key) and age_s > self.ttl_s + self.slack_s:
+            self.violations.append(f"a key that lives for {self.ttl_s} s is there after {age_s:.0f} s")
+
+        key = f"list:token:{node}:{number}"
+        client.set(key, 1, ex=self.ttl_s)
+        self.written[node] = key, time.monotonic()
+
+
 class Settings(Application):
     """Writes etcd keys over HTTP."""
 
@@ -169,28 +238,33 @@ class Settings(Application):
                 yield f"the setting of {node} is {found}, but {number} was acknowledged"
 
 
-class Locks(Application):
-    """A tenant's clients take one lock in turn. Its fencing tokens must be unique, and grow for each client."""
+class Histories(Application):
+    """A tenant's etcd clients with registers, transactions, locks, leases and watches: see `clients/`."""
 
     user = "team"
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, lease_slack_s):
         super().__init__(cluster)
-        self.tokens = collections.defaultdict(list)
+        login = [self.user, cluster.password_of(self.user), cluster.ca_file]
+        endpoints = [f"https://{machine.host}:2379" for machine in cluster.machines]
+        command = [os.environ["INTEROP"], "gameday", "--clients", *login, str(int(lease_slack_s * 1000)), *endpoints]
+        self.process = subprocess.Popen(command, cwd=cluster.logs, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
-    def connect(self, machine):
-        return self.cluster.http(self.user, machine, timeout=TIMEOUT_S, retry_for=0)
-
-    def step(self, client, node, number):
-        newest = max((tokens[-1] for tokens in list(self.tokens.values())), default=0)
-        with client.lock("report", ttl=3, timeout=TIMEOUT_S) as lock:
-            if lock.token <= newest:
-                self.violations.append(f"the fencing token {lock.token} follows {newest}")
-            self.tokens[node] = [*self.tokens.get(node, []), lock.token]
+    def hurry(self):
+        print(file=self.process.stdin, flush=True)
 
     def audit(self):
-        tokens = [token for tokens in self.tokens.values() for token in tokens]
-        return ["two holders have had the same fencing token"] if len(set(tokens)) < len(tokens) else []
+        results = self.process.stdout.read()
+        if self.process.wait():
+            yield "its program has failed"
+
+        for result in map(json.loads, results.splitlines()):
+            yield from (f"{result['file']}: {violation}" for violation in result["violations"])
+            check = "quorate analyze history {file} --model {model} --level {level} --timeout 60s --memory-limit 2G"
+            try:
+                run(check.format(**result), cwd=self.cluster.logs)
+            except Failed as error:
+                yield str(error)
 
 
 class Flows(Application):
@@ -201,7 +275,8 @@ class Flows(Application):
 
     def __init__(self, cluster):
         super().__init__(cluster)
-        self.acknowledged = set()
+        # When each flow was added.
+        self.acknowledged = {}
         self.completed = set()
         self.responses = {}
 
@@ -223,18 +298,22 @@ class Flows(Application):
 
     def step(self, host, node, number):
         job = f"{node}-{number}"
+        sent_at = time.monotonic()
         self.process.stdin.write(json.dumps({"host": host, "job": job}) + "\n")
         self.process.stdin.flush()
         until("BullMQ has added a flow", lambda: job in self.responses, TIMEOUT_S)
         if self.responses[job]:
             raise Failed(self.responses[job])
-        self.acknowledged.add(job)
+        self.acknowledged[job] = sent_at
 
     def audit(self):
+        undone_from, undone_until = self.cluster.undone.get(self.user, (math.inf, math.inf))
+        kept = {job for job, sent_at in self.acknowledged.items() if not undone_from - TIMEOUT_S < sent_at < undone_until}
+
         # BullMQ looks for the jobs of a lost worker every 30 seconds.
         with contextlib.suppress(Failed):
-            until("all flows have ended", lambda: self.acknowledged <= self.completed)
-        missing = self.acknowledged - self.completed
+            until("all flows have ended", lambda: kept <= self.completed)
+        missing = kept - self.completed
         return [f"{len(missing)} of {len(self.acknowledged)} flows have not ended"] if missing else []
 
 
@@ -275,7 +354,7 @@ class Shop(Application):
             yield str(error)
 
 
-APPLICATIONS = [Lists, Bank, Pages, Sessions, Settings, Locks, Flows, Shop]
+APPLICATIONS = [Lists, Bank, Pages, Sessions, Carts, Tokens, Settings, Flows, Shop]
 
 
 class Client(threading.Thread):
@@ -288,9 +367,15 @@ class Client(threading.Thread):
         self.is_over = is_over
         # When its last successful step began.
         self.succeeded_at = 0
-        # Since when each step has failed although its node was in service, and the last error.
+        # Since when each step has failed, since when it could also expect service, and the last error.
         self.failing_since = None
+        self.wronged_since = None
         self.error = None
+        # Ends its pause.
+        self.is_due = threading.Event()
+
+    def expects_service(self):
+        return self.machine.is_in_service or self.machine.is_cut_off and not self.application.needs_majority
 
     def run(self):
         application = self.application
@@ -298,7 +383,9 @@ class Client(threading.Thread):
         for number in itertools.count():
             # The first step and those after an error come soon, so that a run notices changes.
             pause_s = application.pause_s if connection else 1
-            if self.is_over.wait(pause_s * random.uniform(0.5, 1.5)):
+            self.is_due.wait(pause_s * random.uniform(0.5, 1.5))
+            self.is_due.clear()
+            if self.is_over.is_set():
                 return
 
             began_at = time.monotonic()
@@ -306,7 +393,7 @@ class Client(threading.Thread):
                 connection = connection or application.connect(self.machine)
                 application.step(connection, self.machine.name, number)
                 self.succeeded_at = began_at
-                self.failing_since = None
+                self.failing_since = self.wronged_since = None
             except ERRORS as error:
                 # A new connection also uses a new password.
                 connection = None
@@ -314,7 +401,8 @@ class Client(threading.Thread):
 
     def note(self, began_at, error):
         self.error = error
-        self.failing_since = (self.failing_since or began_at) if self.machine.is_in_service else None
+        self.failing_since = self.failing_since or began_at
+        self.wronged_since = (self.wronged_since or began_at) if self.expects_service() else None
         with (self.application.cluster.logs / "clients.log").open("a") as log:
             print(time.strftime("%T"), self.application.name, self.machine.name, error, file=log)
 
@@ -322,11 +410,14 @@ class Client(threading.Thread):
 class Load:
     """All clients of all applications."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, lease_slack_s):
         self.is_over = threading.Event()
         self.applications = [kind(cluster) for kind in APPLICATIONS]
         pairs = itertools.product(self.applications, cluster.machines)
         self.clients = [Client(application, machine, self.is_over) for application, machine in pairs]
+
+        self.histories = Histories(cluster, lease_slack_s)
+        self.applications.append(self.histories)
 
     def __enter__(self):
         for client in self.clients:
@@ -342,8 +433,14 @@ class Load:
 
     def stop(self):
         self.is_over.set()
+        self.wake()
+        self.histories.process.stdin.close()
         for client in self.clients:
             client.join()
+
+    def wake(self):
+        for client in self.clients:
+            client.is_due.set()
 
     def unserved_since(self, moment):
         return [client for client in self.clients if client.succeeded_at < moment and client.machine.should_run]

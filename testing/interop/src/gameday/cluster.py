@@ -7,18 +7,17 @@ import os
 import random
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import quorate
 import redis
-from machine import MEMORY_BYTES, Failed, Machine, run, until
+from machine import MEMORY_BYTES, MIB, Failed, Machine, run, until
 
 MEMBERS = 5
 # The share of `memory-limit` that the data takes on the fullest node, and the part of it that all nodes have.
 FULL = 0.7
-FULL_EVERYWHERE = 0.35
-# The filling ends earlier if a whole node takes this share. At 95 %, the cluster would not be healthy.
-RESIDENT_MAX = 0.85
+FULL_EVERYWHERE = 0.15
 VALUE_BYTES = 20_000
 PASSWORD = "a-password-for-applications"
 
@@ -27,7 +26,7 @@ LIVE = Path("live").absolute()
 TEMPLATE = Path("template").absolute()
 
 SETUP = f"""
-quorate keyspace create bank --data redis --shards 4 --replicas 3
+quorate keyspace create bank --data redis --shards 3 --replicas 3
 quorate keyspace create pages --data redis --level sequential --quota-bytes 16mb --eviction allkeys-lru
 quorate keyspace create sessions --data redis --level causal --local-conditions
 quorate keyspace create team --quota-bytes 100mb
@@ -63,6 +62,8 @@ class Cluster:
         self.machines = [Machine(number, LIVE, logs) for number in range(1, MEMBERS + 1)]
         # The passwords that the applications use now.
         self.passwords = {}
+        # For each user whose keyspace was taken back: the writes between these two times are gone, and rightly so.
+        self.undone = {}
 
     def __enter__(self):
         return self
@@ -76,6 +77,10 @@ class Cluster:
             machine.start()
         for machine in self.machines:
             machine.wait_until_ready()
+
+    def stop(self):
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Machine.stop, self.machines))
 
     def operate(self, lines):
         """Runs commands in a shell that has read client.env, as in the manual."""
@@ -94,6 +99,12 @@ class Cluster:
 
     def serving(self):
         return [machine for machine in self.machines if machine.is_in_service]
+
+    def cut_links(self, is_cut):
+        """Drops the packets of each link for which `is_cut(sender, receiver)` holds, and of no other one."""
+        for receiver in self.machines:
+            senders = [sender.host for sender in self.machines if sender is not receiver and is_cut(sender, receiver)]
+            receiver.drop_packets(senders and f"ip saddr {{ {', '.join(senders)} }}")
 
     def password_of(self, user):
         if user == "root":
@@ -115,17 +126,10 @@ class Cluster:
         with self.http("root", machine) as client:
             return client.request("GET", path)
 
-    def most_memory(self, field):
-        """The largest value that a node has for this field of its memory."""
-        return max(self.get("/v1/status", machine)["memory"][field] for machine in self.serving())
-
     def fullness(self):
         """The largest share of `memory-limit` that the data of a node takes."""
-        return self.most_memory("data_bytes") / (MEMORY_BYTES * 3 // 4)
-
-    def is_full(self):
-        resident_max = RESIDENT_MAX * self.machines[0].memory_limit()
-        return self.fullness() >= FULL or self.most_memory("resident_bytes") >= resident_max
+        data_bytes = max(self.get("/v1/status", machine)["memory"]["data_bytes"] for machine in self.serving())
+        return data_bytes / (MEMORY_BYTES * 3 // 4)
 
     def keyspace(self, name):
         return next(keyspace for keyspace in self.get("/v1/health")["keyspaces"] if keyspace["name"] == name)
@@ -143,10 +147,21 @@ def fill(cluster, user, is_enough):
             return pipeline.set("bulk:count", written + len(keys)).execute()
 
     for written in itertools.count(step=100):
-        if written % 500 == 0 and is_enough(written):
+        if written % 200 == 0 and is_enough(written):
             return
         keys = [f"bulk:{number}" for number in range(written, written + 100)]
         until(f"{user} has written {keys[-1]}", lambda: is_written(keys))
+
+
+def wait_until_idle(cluster):
+    """Otherwise, each run would begin with the merging of tables and the backup that the filling has left."""
+
+    def is_steady():
+        before = [machine.disk_bytes() for machine in cluster.machines]
+        time.sleep(3)
+        return all(abs(machine.disk_bytes() - used) < MIB for machine, used in zip(cluster.machines, before))
+
+    until("the disks of the nodes are idle", is_steady)
 
 
 def build_template(program):
@@ -164,17 +179,19 @@ def build_template(program):
         cluster.operate(f"quorate init {' '.join(machine.host for machine in cluster.machines)}")
         for machine in cluster.machines:
             cluster.install_files(machine)
+            # Real data grows for months. Here it comes within a minute, and fills buffers on its way.
+            machine.memory_bytes = 2 * MEMORY_BYTES
         cluster.start()
         cluster.operate(SETUP)
         cluster.operate(f"quorate backup enable '{LIVE}/backup' --timeout 60s")
 
         fill(cluster, "pages", lambda written: written >= 1000)
         fill(cluster, "root", lambda _: cluster.fullness() >= FULL_EVERYWHERE)
-        fill(cluster, "bank", lambda _: cluster.is_full())
-        print(f"the data takes {cluster.fullness():.0%} of memory-limit on the fullest node; the goal is {FULL:.0%}")
+        fill(cluster, "bank", lambda _: cluster.fullness() >= FULL)
+        wait_until_idle(cluster)
 
+        cluster.stop()
         for machine in cluster.machines:
-            machine.stop()
             if machine.deaths:
                 raise Failed(f"while the cluster is filled, {machine.name} {machine.deaths[0]}")
         run(f"cp -a '{LIVE}' '{TEMPLATE}/live'")

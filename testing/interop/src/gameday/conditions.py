@@ -11,27 +11,32 @@ from dataclasses import dataclass
 from typing import Callable
 
 import redis
+from cluster import MEMBERS
 from machine import DISK_BYTES, MEMORY_BYTES, run
 
 CONDITIONS = {}
 PEERS = "ip saddr 10.77.0.11-10.77.0.16"
+# What a condition is about. The clients of a degraded node lose their claim to service, and no others do.
+NODE, CLUSTER, CLIENT = "node", "cluster", "client"
 
 
 @dataclass
 class Condition:
     apply: Callable
-    # Whether the clients of the chosen node lose their claim to service.
-    degrades_node: bool
+    subject: str = NODE
+    # The kinds of findings of which health must show one, as a regular expression.
+    finding: str | None = None
     # The user whose own mistake this is. Its requests may fail, but health must then say so.
-    culprit: str | None
+    culprit: str | None = None
     # How long it lasts at least.
-    seconds: int
+    seconds: int = 30
+    # How much earlier leases may expire.
+    lease_slack_s: float = 0
 
 
-def condition(degrades_node=True, culprit=None, seconds=40):
+def condition(*options, **named):
     def add(function):
-        name = function.__name__.replace("_", "-")
-        CONDITIONS[name] = Condition(contextlib.contextmanager(function), degrades_node, culprit, seconds)
+        CONDITIONS[function.__name__.replace("_", "-")] = Condition(contextlib.contextmanager(function), *options, **named)
 
     return add
 
@@ -54,7 +59,7 @@ def repeating(action):
         repetition.result()
 
 
-@condition(degrades_node=False, seconds=20)
+@condition(CLUSTER, seconds=15)
 def none(cluster, machine):
     yield
 
@@ -62,28 +67,28 @@ def none(cluster, machine):
 # Of a node.
 
 
-@condition()
+@condition(finding="node-down")
 def killed(cluster, machine):
     machine.stop(signal.SIGKILL)
     yield
     machine.start()
 
 
-@condition(seconds=300)
+@condition(finding="node-down", seconds=300)
 def away(cluster, machine):
     machine.stop()
     yield
     machine.start()
 
 
-@condition()
+@condition(finding="node-down")
 def frozen(cluster, machine):
     machine.process.send_signal(signal.SIGSTOP)
     yield
     machine.process.send_signal(signal.SIGCONT)
 
 
-@condition()
+@condition(finding="disk-full|node-failed|node-down")
 def disk_full(cluster, machine):
     # Unlike a large file, a smaller disk stays full when the node deletes something.
     run(f"mount -o remount,size=$(df --output=used -k '{machine.disk}' | tail -1 | tr -d ' ')k '{machine.disk}'")
@@ -91,21 +96,21 @@ def disk_full(cluster, machine):
     run(f"mount -o remount,size={DISK_BYTES} '{machine.disk}'")
 
 
-@condition()
+@condition(finding="disk-slow")
 def disk_slow(cluster, machine):
     machine.set_sync_delay(0.7)
     yield
     machine.set_sync_delay(0)
 
 
-@condition()
+@condition(finding="disk-slow|node-failed")
 def disk_hung(cluster, machine):
     machine.set_sync_delay(3600)
     yield
     machine.set_sync_delay(0)
 
 
-@condition()
+@condition(finding="member-")
 def disk_empty(cluster, machine):
     machine.stop(signal.SIGKILL)
     machine.wipe_disk()
@@ -113,7 +118,7 @@ def disk_empty(cluster, machine):
     yield
 
 
-@condition()
+@condition(finding="member-")
 def disk_unmounted(cluster, machine):
     machine.stop()
     machine.mounted = machine.dir / "mount-point"
@@ -148,11 +153,20 @@ def no_cpu(cluster, machine):
         yield
 
 
-@condition()
+@condition(finding="clock-wrong")
 def wrong_clock(cluster, machine):
     machine.set_clock_ahead(-120)
     yield
     machine.set_clock_ahead(0)
+
+
+@condition(lease_slack_s=1.6)
+def jumping_clock(cluster, machine):
+    machine.set_clock_ahead(3600, monotonic_s=0.8)
+    time.sleep(4)
+    machine.set_clock_ahead(-3600, monotonic_s=1.6)
+    yield
+    machine.set_clock_ahead(0, monotonic_s=1.6)
 
 
 # Of its links.
@@ -167,23 +181,83 @@ def drops_large_packets(cluster, machine):
         other.drop_packets(None)
 
 
-@condition()
-def one_way_partition(cluster, machine):
-    machine.drop_packets(PEERS)
+@contextlib.contextmanager
+def links_cut(cluster, is_cut):
+    cluster.cut_links(is_cut)
     yield
-    machine.drop_packets(None)
+    cluster.cut_links(lambda *_: False)
+
+
+@condition(finding="node-down|node-cut-off")
+def partitioned(cluster, machine):
+    machine.is_cut_off = True
+    with links_cut(cluster, lambda *ends: machine in ends):
+        yield
+
+
+@condition(finding="node-down|node-cut-off")
+def receives_nothing(cluster, machine):
+    machine.is_cut_off = True
+    with links_cut(cluster, lambda _, receiver: receiver is machine):
+        yield
+
+
+@condition(finding="node-down|node-cut-off")
+def sends_nothing(cluster, machine):
+    machine.is_cut_off = True
+    with links_cut(cluster, lambda sender, _: sender is machine):
+        yield
+
+
+# Of the cluster. Nodes relay messages around broken links, so all clients must be served.
+
+
+def position(cluster, machine, other):
+    """How many places `other` comes after `machine`, in a ring of the first members."""
+    return (cluster.machines.index(other) - cluster.machines.index(machine)) % MEMBERS
+
+
+@condition(CLUSTER, finding="link-broken")
+def broken_link(cluster, machine):
+    with links_cut(cluster, lambda *ends: {position(cluster, machine, end) for end in ends} == {0, 1}):
+        yield
+
+
+@condition(CLUSTER, finding="link-broken")
+def ring(cluster, machine):
+    """Each node reaches only its two neighbors. So each one sees another majority."""
+    with links_cut(cluster, lambda *ends: position(cluster, *ends) in (2, 3)):
+        yield
+
+
+@condition(CLUSTER, finding="link-broken")
+def bridge(cluster, machine):
+    """Two pairs are separated, and the fifth node reaches both."""
+    sides = ["left", "left", "both", "right", "right"]
+    with links_cut(cluster, lambda *ends: {sides[position(cluster, machine, end)] for end in ends} == {"left", "right"}):
+        yield
+
+
+@condition(CLUSTER)
+def all_killed(cluster, machine):
+    """The procedure meets a cluster that has just come back."""
+    for each in cluster.machines:
+        each.stop(signal.SIGKILL)
+    time.sleep(15)
+    cluster.start()
+    yield
 
 
 # Of a client.
 
 
-@condition(degrades_node=False)
+@condition(CLIENT, seconds=40)
 def leaked_connections(cluster, machine):
     context = ssl.create_default_context(cafile=cluster.ca_file)
     with contextlib.ExitStack() as leaked:
         # A node may refuse the rest.
         with contextlib.suppress(OSError):
-            for _ in range(4000):
+            for _ in range(8000):
                 connection = socket.create_connection((machine.host, 6379), timeout=10)
                 connection = leaked.enter_context(context.wrap_socket(connection, server_hostname=machine.host))
                 connection.sendall(f"AUTH pages {cluster.password_of('pages')}\r\n".encode())
@@ -191,14 +265,14 @@ def leaked_connections(cluster, machine):
         yield
 
 
-@condition(degrades_node=False, culprit="lists")
+@condition(CLIENT, seconds=40, culprit="lists")
 def stale_password(cluster, machine):
     cluster.operate("quorate user passwd lists:a-password-that-the-application-lacks")
     yield
     cluster.passwords["lists"] = "a-password-that-the-application-lacks"
 
 
-@condition(degrades_node=False, culprit="lists")
+@condition(CLIENT, seconds=40, culprit="lists")
 def slow_script(cluster, machine):
     client = cluster.redis("lists", machine)
 

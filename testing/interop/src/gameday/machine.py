@@ -5,6 +5,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import struct
 import subprocess
 import threading
@@ -83,6 +84,8 @@ class Machine:
         self.should_run = False
         # Whether its clients may expect service: neither the condition nor a procedure has taken it away.
         self.is_in_service = False
+        # Whether the condition only keeps it from its peers. Clients of causal keyspaces may still expect service.
+        self.is_cut_off = False
         # Why its node has ended without being told to.
         self.deaths = []
 
@@ -90,15 +93,24 @@ class Machine:
             (self.dir / name).mkdir(parents=True)
         run(f"mount -t tmpfs -o size={DISK_BYTES},mode=750 tmpfs '{self.disk}'")
         self.mounted = self.disk
+        # As with `Type=notify`. The path of a socket must be short.
+        self.notices = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        self.notices.bind(f"/run/{self.name}.notify")
+        self.notices.setblocking(False)
+        self.has_started = False
         self.set_clock_ahead(0)
         self.set_sync_delay(0)
 
     def close(self):
         self.stop(signal.SIGKILL)
         self.drop_packets(None)
+        os.unlink(self.notices.getsockname())
+        self.notices.close()
         run(f"umount --lazy '{self.disk}'")
 
     def ssh(self, line):
+        with self.log.with_name("operator.log").open("a") as log:
+            print(time.strftime("%T"), f"{self.name}$", line, file=log)
         return run(self.command(line))
 
     def command(self, line):
@@ -115,6 +127,8 @@ class Machine:
         if self.should_run:
             return
         self.should_run = True
+        self.read_notices()
+        self.has_started = False
         self.process = self.spawn()
         self.supervisor = threading.Thread(target=self.supervise, daemon=True)
         self.supervisor.start()
@@ -130,6 +144,15 @@ class Machine:
                 self.process.wait(90)
             self.process.kill()
             self.process.wait()
+
+    def wait_until_started(self):
+        """As `systemctl start quorate` does."""
+        until(f"{self.name} has told systemd that it is ready", lambda: self.has_started)
+
+    def read_notices(self):
+        with contextlib.suppress(BlockingIOError):
+            while True:
+                self.has_started |= b"READY=1" in self.notices.recv(4096)
 
     def wait_until_ready(self):
         until(f"{self.name} is ready", self.is_ready)
@@ -154,6 +177,7 @@ class Machine:
         variables = {
             "QUORATE_CORES": self.cores,
             "QUORATE_MEMORY_LIMIT": self.memory_limit(),
+            "NOTIFY_SOCKET": self.notices.getsockname(),
             "LD_PRELOAD": Path("computer/faults.so").absolute(),
             "CLOCK_OFFSETS_FILE": self.dir / "clock",
             "SYNC_DELAY_FILE": self.dir / "syncs",
@@ -167,6 +191,7 @@ class Machine:
         """Enforces the memory limit, and restarts the node as `Restart=on-failure` does."""
         while self.should_run:
             time.sleep(0.05)
+            self.read_notices()
             if self.resident_bytes() > self.memory_bytes:
                 self.process.kill()
                 self.process.wait()
@@ -188,10 +213,21 @@ class Machine:
             return 0
         return (int(pages[1]) - int(pages[2])) * os.sysconf("SC_PAGESIZE")
 
+    def disk_bytes(self):
+        return shutil.disk_usage(self.disk).used
+
+    def cpu_s(self):
+        """0 if its node has ended."""
+        try:
+            fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
+        except OSError:
+            return 0
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
     # Faults.
 
-    def set_clock_ahead(self, seconds):
-        self.write_mapped("clock", struct.pack("qq", seconds * 10**9, 0))
+    def set_clock_ahead(self, wall_s, monotonic_s=0):
+        self.write_mapped("clock", struct.pack("qq", int(wall_s * 10**9), int(monotonic_s * 10**9)))
 
     def set_sync_delay(self, seconds):
         self.write_mapped("syncs", struct.pack("q", int(seconds * 1000)))

@@ -23,7 +23,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).parents[4] / "clients/python"))
 
 from cluster import build_template
-from conditions import CONDITIONS
+from conditions import CLIENT, CONDITIONS
 from machine import Failed, prepare_computer
 from procedures import PROCEDURES
 from verdict import Run
@@ -35,8 +35,17 @@ PAIRS = [
     f"{condition}/{procedure}"
     for condition, procedure in itertools.product(CONDITIONS, PROCEDURES)
     # A procedure adds nothing to the mistake of a client.
-    if CONDITIONS[condition].degrades_node or condition == "none" or procedure == "nothing"
+    if CONDITIONS[condition].subject != CLIENT or procedure == "nothing"
 ]
+
+
+def each_once():
+    """Pairs the conditions with the procedures in turn. Those that are left over come with `nothing`."""
+    procedures = iter(PROCEDURES)
+    of_nodes = [f"{name}/{next(procedures, 'nothing')}" for name, condition in CONDITIONS.items() if condition.subject != CLIENT]
+    assert next(procedures, None) is None, "there are more conditions than procedures"
+
+    return of_nodes + [f"{name}/nothing" for name, condition in CONDITIONS.items() if condition.subject == CLIENT]
 
 
 def parse_arguments():
@@ -45,7 +54,7 @@ def parse_arguments():
     add("program", help=argparse.SUPPRESS)
     add("pairs", nargs="*", metavar="CONDITION/PROCEDURE", help="`*` stands for any name")
     add("--seed", type=int, help="draws the node, and without other arguments also the pair")
-    add("--each", action="store_true", help="each condition and each procedure alone")
+    add("--each", action="store_true", help="each condition and each procedure once")
     add("--all", action="store_true", help=f"all {len(PAIRS)} pairs")
     add("--part", default="1/1", metavar="K/N", help="only this part of the selection")
     add("--resume", action="store_true", help="keep the results of the last call, and skip its pairs")
@@ -59,7 +68,7 @@ def parse_arguments():
     if not part or not 1 <= int(part[1]) <= int(part[2]):
         parser.error("--part needs two numbers, as in 2/8")
 
-    patterns = arguments.pairs + ["*"] * arguments.all + ["none/*", "*/nothing"] * arguments.each
+    patterns = arguments.pairs + ["*"] * arguments.all + each_once() * arguments.each
     if not patterns and arguments.seed is None:
         parser.error("name a pair, or use --seed, --each or --all")
     for pattern in patterns:

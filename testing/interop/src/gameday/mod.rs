@@ -2,10 +2,12 @@
 //!
 //! This module installs the applications, and creates the namespaces. docs/internals/game-day.md explains the rest.
 
-use crate::faults::network;
+mod clients;
+
 use crate::launcher;
 use crate::libraries::Libraries;
 use crate::namespaces::{self, INSIDE};
+use crate::network;
 use crate::redis_packages::jobs;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -23,6 +25,7 @@ const MACHINES: usize = 6;
 /// machine has no namespaces.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     match arguments {
+        [flag, arguments @ ..] if flag == clients::FLAG => clients::run(arguments),
         [flag, python, arguments @ ..] if flag == INSIDE => inside(root, python, arguments),
         [flag, file, arguments @ ..] if flag == "--binary" => outside(root, &PathBuf::from(file), arguments),
         arguments => outside(root, &binary::build_optimized(root, "release")?, arguments),
@@ -52,6 +55,10 @@ fn inside(root: &Path, python: &str, arguments: &[String]) -> Result<(), String>
     let dir = root.join("target/gameday");
     let mut python = launcher::python(root, python);
     python.arg(root.join("testing/interop/src/gameday/main.py")).args(arguments);
+    python.env(
+        "INTEROP",
+        std::env::current_exe().map_err(|source| format!("cannot find this program: {source}"))?,
+    );
     python.env("NODE_PATH", dir.join("libraries/node_modules")).current_dir(dir);
 
     // The script has printed its results and errors.

@@ -49,20 +49,28 @@ def init(cluster, machines, *options):
     cluster.operate(f"rm {lists} && quorate init {' '.join([*hosts, *options])}")
 
 
+def wait_until_placed(cluster):
+    """Each shard of the bank has a leader, and three replicas. Each node in service has some."""
+
+    def is_placed():
+        shards = cluster.keyspace("bank")["shards"]
+        holders = {name for shard in shards for name in shard["replicas"]}
+        is_whole = all(shard["leader"] and len(shard["replicas"]) == 3 and not shard["moving_to"] for shard in shards)
+        return is_whole and {machine.name for machine in cluster.serving()} <= holders
+
+    until("the shards have moved", is_placed)
+
+
 def undo(cluster, keyspace, user, keys, selection):
     """Deletes keys by mistake, and goes back to the moment before."""
     client = cluster.redis(user)
+    client.mset({key: value_of(key) for key in keys})
     time.sleep(1)
     moment = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
     time.sleep(1)
     client.delete(*keys)
-    try:
-        cluster.operate(f"quorate backup restore {keyspace} --at {moment} --in-place {selection} --yes")
-    except Failed:
-        # The mistake is this procedure's own, so the final audit must not find it.
-        for key in keys:
-            client.set(key, value_of(key))
-        raise
+
+    cluster.operate(f"quorate backup restore {keyspace} --at {moment} --in-place {selection} --yes")
     expect_values(client, keys)
 
 
@@ -94,6 +102,10 @@ def replace_disks(cluster):
         machine.stop()
         machine.wipe_disk()
         machine.start()
+        machine.wait_until_started()
+        until("`quorate status` shows no problem", lambda: "Everything works" in cluster.operate("quorate status || true"))
+
+    for machine in cluster.machines:
         machine.wait_until_ready()
 
 
@@ -106,32 +118,38 @@ def add_and_remove(cluster):
     cluster.install_files(new)
     new.start()
     new.wait_until_ready()
+    wait_until_placed(cluster)
 
     new.is_in_service = False
     cluster.operate(f"quorate member remove {new.name} --yes")
     until(f"{new.name} has stopped", lambda: new.process.poll() == 0)
     new.stop()
+    wait_until_placed(cluster)
 
 
 @procedure()
 def undo_key(cluster):
-    undo(cluster, "redis", "root", ["bulk:1234"], "--prefix bulk:1234")
+    undo(cluster, "redis", "root", ["order:1"], "--prefix order:1 --missing")
 
 
 @procedure()
 def undo_prefix(cluster):
-    undo(cluster, "redis", "root", [f"bulk:12{number}" for number in range(100)], "--prefix bulk:12")
+    undo(cluster, "bank", "bank", [f"order:{number}" for number in range(100)], "--prefix order:")
 
 
 @procedure()
 def undo_keyspace(cluster):
-    undo(cluster, "bank", "bank", [f"bulk:{number}" for number in range(100)], "")
+    began_at = time.monotonic()
+    try:
+        undo(cluster, "team-jobs", "team", [f"order:{number}" for number in range(100)], "")
+    finally:
+        cluster.undone["team"] = began_at, time.monotonic()
 
 
 @procedure(refusal_if_degraded=r"does not respond|is down")
 def split(cluster):
-    cluster.operate("quorate keyspace split bank --shards 8 --timeout 120s")
-    until("the keyspace has 8 shards", lambda: len(cluster.keyspace("bank")["shards"]) == 8)
+    cluster.operate("quorate keyspace split bank --shards 6 --timeout 120s")
+    until("the keyspace has 6 shards", lambda: len(cluster.keyspace("bank")["shards"]) == 6)
 
 
 @procedure(refusal_if_degraded=r"does not respond|is down", refusal=NO_ROOM)

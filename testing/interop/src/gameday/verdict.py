@@ -7,14 +7,16 @@ import time
 
 import cluster as reference
 from applications import ERRORS, Load
-from conditions import CONDITIONS, repeating
-from machine import Failed, until
+from conditions import CONDITIONS, NODE, repeating
+from machine import MIB, Failed, until
 from procedures import PROCEDURES, Lost, expect_values
 
 # How long the cluster may take to notice a condition.
 GRACE_S = 15
 # A client that gets only errors for this long has an outage. Single errors can come from a busy computer.
 OUTAGE_S = 12
+# What all nodes together may use afterwards: this many times what they used before, and this much more.
+USAGE_MAX = {"bytes of memory": (1.3, 100 * MIB), "bytes on disks": (2, 500 * MIB), "cores": (3, 0.5)}
 # Advice that changes nothing. The rest would end the condition, or give up data.
 READING_ADVICE = r"curl |quorate (status|\S+ (list|show|status))\b(?!.*--follow)"
 
@@ -25,6 +27,7 @@ class Run:
     def __init__(self, condition, procedure, seed, logs):
         self.condition = CONDITIONS[condition]
         self.procedure = PROCEDURES[procedure]
+        self.grace_s = 0 if condition == "none" else GRACE_S
         self.seed = seed
         self.logs = logs
         self.symptoms = {}
@@ -33,6 +36,8 @@ class Run:
         # Errors before this time are no outage.
         self.counts_from = 0
         self.tried_advice = set()
+        # The kinds of all findings during the condition.
+        self.findings = set()
         self.lock = threading.Lock()
 
     def report(self, rule, subject, details=""):
@@ -44,10 +49,11 @@ class Run:
         with reference.from_template(self.logs) as self.cluster:
             try:
                 self.cluster.start()
-                with Load(self.cluster) as self.load:
+                with Load(self.cluster, self.condition.lease_slack_s) as self.load:
                     self.wait_until_normal()
+                    usual = self.usage()
                     self.disturb()
-                    self.recover()
+                    self.recover(usual)
                     self.audit()
             except ERRORS as error:
                 self.report("broken", "the run cannot continue:", str(error))
@@ -63,20 +69,37 @@ class Run:
 
     def disturb(self):
         self.degraded = machine = self.choose_machine()
-        machine.is_in_service = not self.condition.degrades_node
+        machine.is_in_service = self.condition.subject != NODE
+        self.hurry()
+
         with self.condition.apply(self.cluster, machine):
             began_at = time.monotonic()
-            time.sleep(GRACE_S if self.condition.degrades_node else 0)
-
-            self.counts_from = time.monotonic()
+            self.counts_from = began_at + self.grace_s
             with repeating(self.observe):
+                time.sleep(self.grace_s)
                 self.run_procedure()
                 # An outage that the procedure leaves behind must have time to show.
                 time.sleep(max(began_at + self.condition.seconds - time.monotonic(), OUTAGE_S + 3))
+                self.expect_finding()
+            self.hurry()
+
+    def hurry(self):
+        """Requests are in flight when the condition begins and ends."""
+        self.load.histories.hurry()
+        time.sleep(0.5)
+
+    def expect_finding(self):
+        """Rule 5: health names the condition."""
+        expected = self.condition.finding
+        try:
+            until("health names it", lambda: not expected or any(re.match(expected, kind) for kind in set(self.findings)), 30)
+        except Failed:
+            self.report("health", f"has no finding `{expected}`, but", " ".join(sorted(self.findings)) or "none at all")
 
     def run_procedure(self):
         """Rule 4: a procedure ends, or refuses as its table expects."""
-        expected = [self.procedure.refusal, self.condition.degrades_node and self.procedure.refusal_if_degraded]
+        is_degraded = self.condition is not CONDITIONS["none"]
+        expected = [self.procedure.refusal, is_degraded and self.procedure.refusal_if_degraded]
         try:
             self.procedure.apply(self.cluster)
         except Lost as error:
@@ -90,8 +113,9 @@ class Run:
     def observe(self):
         """Rules 3 and 5: the clients of the other nodes are served, and health tells the truth."""
         time.sleep(2)
-        failing = [client for client in self.load.clients if self.outage_s(client) >= OUTAGE_S]
-        for client in failing:
+        for client in self.load.clients:
+            if not client.expects_service() or self.seconds_since(client.wronged_since) < OUTAGE_S:
+                continue
             is_expected = self.procedure.errors and re.search(self.procedure.errors, client.error)
             if not is_expected and client.application.user != self.condition.culprit:
                 self.report("outage", client.application.name, f"on {client.machine.name}: {client.error}")
@@ -99,19 +123,25 @@ class Run:
         try:
             findings = self.cluster.get("/v1/health")["findings"]
         except ERRORS as error:
-            return self.report("health", "does not respond:", str(error))
+            if time.monotonic() > self.counts_from:
+                self.report("health", "does not respond:", str(error))
+            return
+        self.findings.update(finding["kind"] for finding in findings)
 
         is_fine = all(finding["severity"] == "note" for finding in findings)
         # A finding may take some time longer than the outage.
-        overdue = [client for client in failing if self.outage_s(client) >= 2 * OUTAGE_S]
+        overdue = [client for client in self.load.clients if client.machine.should_run and self.is_overdue(client)]
         if is_fine and overdue:
             self.report("health", "is fine while an application fails:", overdue[0].error)
         for finding in findings:
             self.follow_advice(finding)
 
-    def outage_s(self, client):
-        since = client.failing_since
-        return time.monotonic() - max(since, self.counts_from) if since and client.machine.is_in_service else 0
+    def is_overdue(self, client):
+        return client.failing_since and time.monotonic() - client.failing_since >= 2 * OUTAGE_S
+
+    def seconds_since(self, moment):
+        """Without the time in which the cluster may notice the condition."""
+        return time.monotonic() - max(moment, self.counts_from) if moment else 0
 
     def follow_advice(self, finding):
         for line in finding["fix"].splitlines():
@@ -127,16 +157,34 @@ class Run:
                 if not command.startswith("quorate status"):
                     self.report("advice", finding["kind"], str(error))
 
-    def recover(self):
+    def recover(self, usual):
         """Rule 6: all returns to normal."""
         try:
             self.degraded.wait_until_ready()
             self.wait_until_normal()
+            until("the nodes use what they used before", lambda: not self.excess_over(usual), 60)
         except Failed as error:
-            self.report("recovery", str(error))
+            self.report("recovery", str(error), self.excess_over(usual))
+
+    def usage(self):
+        """The load is steady, so the cores stand for the CPU time of a request."""
+        machines = self.cluster.serving()
+        cpu_before_s = sum(machine.cpu_s() for machine in machines)
+        time.sleep(2)
+        return {
+            "bytes of memory": sum(machine.resident_bytes() for machine in machines),
+            "bytes on disks": sum(machine.disk_bytes() for machine in machines),
+            "cores": (sum(machine.cpu_s() for machine in machines) - cpu_before_s) / 2,
+        }
+
+    def excess_over(self, usual):
+        usage = self.usage()
+        exceeded = [unit for unit, (factor, more) in USAGE_MAX.items() if usage[unit] > usual[unit] * factor + more]
+        return ", ".join(f"{usage[unit]:,.1f} {unit} after {usual[unit]:,.1f}" for unit in exceeded)
 
     def wait_until_normal(self):
         began_at = time.monotonic()
+        self.load.wake()
         try:
             until("all is normal", lambda: not self.abnormal_since(began_at))
         except Failed as error:

@@ -1,4 +1,4 @@
-//! `cargo xtask healing`: damaged, new and copied disks on real processes. The scripts start them.
+//! `cargo xtask trial healing`: damaged, new and copied disks on real processes. The scripts start them.
 
 use crate::cluster::empty_dir;
 use crate::libraries::Libraries;

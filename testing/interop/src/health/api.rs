@@ -1,6 +1,6 @@
 //! Requests to the HTTP and Redis ports of the nodes, with or without TLS and a login.
 
-use crate::faults::network::address;
+use crate::network::address;
 use http::{Method, StatusCode};
 use quorate_client::{Client, Config, TlsOptions};
 use quorate_health::Health;

@@ -1,10 +1,11 @@
-//! `cargo xtask health`: causes faults on real processes, and checks what the cluster says about them.
+//! `cargo xtask trial health`: causes faults on real processes, and checks what the cluster says about them.
 //!
 //! **Problem.** The tests of the health model make up their statuses. They cannot show that a real fault leads to such
 //! a status, or how soon. **Idea.** Each row of [`table::FAULTS`] gets its own cluster in its own namespaces, so
 //! several run at the same time. The opposite test is [`quiet`]: a cluster without a fault must report none.
 
 mod api;
+mod disk;
 mod load;
 mod nodes;
 mod quiet;
@@ -12,8 +13,8 @@ mod table;
 mod trial;
 
 use crate::cluster::empty_dir;
-use crate::faults::disk::SlowDisk;
 use crate::namespaces::{self, INSIDE};
+use disk::SlowDisk;
 use quorate_types::Lock as _;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

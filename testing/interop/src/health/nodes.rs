@@ -3,11 +3,11 @@
 //! Nodes are numbered from 0, and named from `n1`. All requests without a number go to `n1`.
 
 use super::api::{Api, PASSWORD, client, endpoint, pipeline};
+use super::disk::{SMALL_DISK_LEN_BYTES, SlowDisk};
 use super::load::Load;
 use crate::cluster::empty_dir;
-use crate::faults::disk::{SMALL_DISK_LEN_BYTES, SlowDisk};
-use crate::faults::network::{self, address};
 use crate::namespaces::run;
+use crate::network::{self, address};
 use crate::soak::nodes::{MIB, TIMING, disk_len_bytes};
 use crate::soak::values::value;
 use crate::soak::wait::until;

@@ -3,7 +3,7 @@
 use super::api::{PASSWORD, client, pipeline};
 use super::load::{KEYS, SERVICE};
 use super::nodes::{DAY, FREE_MIB, Nodes, Outcome, Setup};
-use crate::faults::network::{block_connections, partition, throttle};
+use crate::network::{block_connections, partition, throttle};
 use crate::soak::values::value;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

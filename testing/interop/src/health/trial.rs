@@ -1,8 +1,8 @@
 //! Causes and repairs one fault, and watches the findings of `n1` meanwhile.
 
+use super::disk::SlowDisk;
 use super::nodes::{Nodes, Outcome};
 use super::table::Fault;
-use crate::faults::disk::SlowDisk;
 use quorate_health::{Finding, Health, Severity};
 use std::collections::BTreeMap;
 use std::path::Path;

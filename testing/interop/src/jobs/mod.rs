@@ -1,4 +1,4 @@
-//! `cargo xtask jobs`: jobs on real processes, under checked load. The scripts start them.
+//! `cargo xtask trial jobs`: jobs on real processes, under checked load. The scripts start them.
 
 use crate::cluster::empty_dir;
 use crate::etcd_programs::kubernetes;

@@ -19,7 +19,7 @@ from imports import moment
 from locks import Locks
 from nodes import Client, Cluster, until
 
-parser = argparse.ArgumentParser(prog="cargo xtask jobs")
+parser = argparse.ArgumentParser(prog="cargo xtask trial jobs")
 parser.add_argument("quorate")
 parser.add_argument("--only", default="", help="pause, patroni, kubernetes, imports, restores, or a part of a case, such as undo-fencing")
 parser.add_argument("--keys", type=int, default=1_000_000, help="for the measurements")

@@ -1,4 +1,4 @@
-"""Three Kafka brokers in memory, with TLS and a login, for `cargo xtask kafka`.
+"""Three Kafka brokers in memory, with TLS and a login, for `cargo xtask compat kafka`.
 
 librdkafka contains brokers for the tests of clients, and the package confluent-kafka contains librdkafka. They know
 neither TLS nor SASL. So a proxy in front of each one does both, and forwards everything else.

@@ -1,5 +1,5 @@
-//! `cargo xtask kafka`: scores go from a database through Kafka into a leaderboard, while all programs on the way are
-//! killed.
+//! `cargo xtask compat kafka`: scores go from a database through Kafka into a leaderboard, while all programs on the
+//! way are killed.
 //!
 //! **Idea.** Some game servers write their scores to Kafka. Others write them into an outbox table, and `quorate
 //! service relay` publishes them. `quorate service consume` adds all of them to a leaderboard on three nodes. In turn,

@@ -1,4 +1,4 @@
-//! `cargo xtask neighbor`: a hostile client beside a well-behaved tenant. `trial.py` describes the checks.
+//! `cargo xtask trial neighbor`: a hostile client beside a well-behaved tenant. `trial.py` describes the checks.
 
 use crate::cluster::empty_dir;
 use crate::launcher;

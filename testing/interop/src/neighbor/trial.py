@@ -24,7 +24,7 @@ BODY_MAX_BYTES = 1_900_000
 FILLED = {"set": ("SADD", 1), "hash": ("HSET", 2), "list": ("RPUSH", 1), "sorted-set": ("ZADD", 2), "geo": ("ZADD", 2),
           "generic": ("SADD", 1), "hyperloglog": ("PFADD", 1)}
 
-parser = argparse.ArgumentParser("cargo xtask neighbor [--binary FILE]", description=__doc__)
+parser = argparse.ArgumentParser("cargo xtask trial neighbor [--binary FILE]", description=__doc__)
 parser.add_argument("program", help=argparse.SUPPRESS)
 parser.add_argument("--smoke", action="store_true", help="one node, and one short strike for each method")
 parser.add_argument("--minutes", type=float, default=60)

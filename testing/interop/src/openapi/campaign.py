@@ -43,7 +43,7 @@ expected-statuses = ["2xx", "4xx", "504", "507"]
 VALID = {"header.quorate-session": "", "header.quorate-max-staleness-ms": "0"}
 SERVICES = ["Sagas", "Idempotency keys", "Rate limits"]
 
-parser = argparse.ArgumentParser(prog="cargo xtask openapi")
+parser = argparse.ArgumentParser(prog="cargo xtask compat openapi")
 parser.add_argument("quorate")
 parser.add_argument("--database", help="the URL of an empty PostgreSQL database")
 parser.add_argument("--examples", type=int, default=30, help="random requests for each operation and part")
@@ -190,5 +190,5 @@ with stack:
     main()
 print("never succeeded:", ", ".join(name for name, has in succeeded.items() if not has))
 if failed:
-    sys.exit(f"failed: {', '.join(failed)}. To repeat it: cargo xtask openapi --seed {options.seed}")
+    sys.exit(f"failed: {', '.join(failed)}. To repeat it: cargo xtask compat openapi --seed {options.seed}")
 print("All responses are as described.")

@@ -1,4 +1,4 @@
-//! `cargo xtask openapi`: schemathesis sends generated requests to a cluster and to sidecars, and compares the
+//! `cargo xtask compat openapi`: schemathesis sends generated requests to a cluster and to sidecars, and compares the
 //! responses with their OpenAPI descriptions. `campaign.py` starts the servers.
 
 use crate::cluster::empty_dir;
@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use xtask::{binary, steps};
 
 const PACKAGES: [&str; 2] = ["schemathesis==4.32.5", "openapi-spec-validator==0.9.0"];
-const USAGE: &str = "usage: cargo xtask openapi [--binary FILE] [--examples N] [--seed N] [--only PART]";
+const USAGE: &str =
+    "usage: cargo xtask compat openapi [--binary FILE] [--examples N] [--seed N] [--only PART]";
 
 /// # Errors
 /// What has failed, or an invalid argument.

@@ -1,4 +1,4 @@
-//! `cargo xtask performance`: measures Quorate beside etcd, Valkey and Redis, and writes the page on performance.
+//! `cargo xtask bench performance`: measures Quorate beside etcd, Valkey and Redis, and writes the page on performance.
 //!
 //! **Problem.** Figures from different days or machines cannot be compared, and figures that are copied by hand go
 //! stale. **Idea.** One run measures everything, in rounds in which the systems take turns. The page, its charts and

@@ -1,4 +1,4 @@
-//! `cargo xtask redis-memory`: the memory of Redis data in Quorate and in Valkey, for each type.
+//! `cargo xtask bench redis-memory`: the memory of Redis data in Quorate and in Valkey, for each type.
 //!
 //! Each data set gets a new server that syncs its writes. It is loaded in two halves. The bytes per key are the growth
 //! of the resident memory during the second half, so that buffers of a fixed size do not count.
@@ -14,7 +14,7 @@ use std::thread;
 use std::time::Duration;
 use xtask::conda;
 
-const USAGE: &str = "usage: cargo xtask redis-memory [--binary FILE] [PART OF THE NAME OF A DATA SET]";
+const USAGE: &str = "usage: cargo xtask bench redis-memory [--binary FILE] [PART OF THE NAME OF A DATA SET]";
 /// How long the servers are idle after loading, and after deleting.
 const LOADED_IDLE: Duration = Duration::from_secs(20);
 const DELETED_IDLE: Duration = Duration::from_secs(60);

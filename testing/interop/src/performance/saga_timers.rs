@@ -1,5 +1,5 @@
-//! `cargo xtask saga-timers`: what waiting sagas cost on three nodes, and how late timers fire while one of them is
-//! dead. With `--backlog`, the sagas wait for a dead service instead, which then returns.
+//! `cargo xtask bench saga-timers`: what waiting sagas cost on three nodes, and how late timers fire while one of them
+//! is dead. With `--backlog`, the sagas wait for a dead service instead, which then returns.
 
 use super::session::{MIB, cpu_us, resident_bytes};
 use crate::cluster::{empty_dir, signal};
@@ -17,7 +17,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-const USAGE: &str = "usage: cargo xtask saga-timers [--binary FILE] [--backlog] [NUMBER OF WAITING SAGAS]";
+const USAGE: &str =
+    "usage: cargo xtask bench saga-timers [--binary FILE] [--backlog] [NUMBER OF WAITING SAGAS]";
 const WAITING: u64 = 1_000_000;
 const BACKLOG: u64 = 100_000;
 /// The backlog grows in so many parts. After each one, [`ORDERS`] sagas of another definition must end.

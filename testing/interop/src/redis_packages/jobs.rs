@@ -1,4 +1,5 @@
-//! `cargo xtask redis-packages --speed`: measures BullMQ on one durable node, beside Redis with `appendfsync always`.
+//! `cargo xtask compat redis-packages --speed`: measures BullMQ on one durable node, beside Redis with `appendfsync
+//! always`.
 
 use crate::libraries::Libraries;
 use crate::performance::{Durability, RedisServers, median};

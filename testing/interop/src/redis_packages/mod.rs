@@ -1,4 +1,4 @@
-//! `cargo xtask redis-packages`: runs libraries that use Redis, unmodified, on a cluster.
+//! `cargo xtask compat redis-packages`: runs libraries that use Redis, unmodified, on a cluster.
 //!
 //! **Problem.** Locks, rate limiters and job queues need more of Redis than their own tests show. **Idea.** Each
 //! library does its main job once, in `packages.py` or `packages.js`; some also while the leader is killed.

@@ -1,4 +1,4 @@
-//! `cargo xtask redis-suite`: runs Valkey's own tests, or those of the client library redis-py, unmodified.
+//! `cargo xtask compat redis-suite`: runs Valkey's own tests, or those of the client library redis-py, unmodified.
 //!
 //! **Problem.** These tests show what programs may expect, but many of them need features that Quorate does not have.
 //! **Idea.** They run against Valkey or Redis, and against a cluster. What passes there must pass with Quorate, unless

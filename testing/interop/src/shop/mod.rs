@@ -1,4 +1,4 @@
-//! `cargo xtask shop`: the example shop under faults, on PostgreSQL. `trial.py` has the steps.
+//! `cargo xtask trial shop`: the example shop under faults, on PostgreSQL. `trial.py` has the steps.
 
 use crate::cluster::empty_dir;
 use crate::launcher;
@@ -16,7 +16,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let quorate = match arguments {
         [] => binary::build(root)?,
         [flag, file] if flag == "--binary" => PathBuf::from(file),
-        _ => return Err("usage: cargo xtask shop [--binary FILE]".to_owned()),
+        _ => return Err("usage: cargo xtask trial shop [--binary FILE]".to_owned()),
     };
     let quorate = quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
 

@@ -1,4 +1,4 @@
-//! `cargo xtask soak`: checks that a cluster is safe to leave running.
+//! `cargo xtask trial soak`: checks that a cluster is safe to leave running.
 //!
 //! **Problem.** Most tests last seconds. Files that are never deleted, leaks, and a member that never catches up show
 //! only after hours. **Idea.** Real nodes get much work while their live data stays constant, so nothing else may grow

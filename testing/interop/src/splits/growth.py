@@ -18,7 +18,7 @@ ACCOUNTS = [f"account:{number}" for number in range(20)]
 # The lists change, so that they stay short and reach all shards.
 LISTS, APPENDS_PER_LIST = 8, 20
 COUNTERS = 100
-parser = argparse.ArgumentParser(prog="cargo xtask growth")
+parser = argparse.ArgumentParser(prog="cargo xtask trial growth")
 parser.add_argument("quorate")
 parser.add_argument("--nodes", type=int, default=9)
 parser.add_argument("--split-mib", type=int, default=16)

@@ -1,4 +1,5 @@
-//! `cargo xtask growth` and `cargo xtask split-speed`: shards that split, with real processes. The scripts start them.
+//! `cargo xtask trial growth` and `cargo xtask bench split-speed`: shards that split, with real processes. The scripts
+//! start them.
 
 use crate::cluster::empty_dir;
 use crate::launcher;

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import redis
 from nodes import VALUE_BYTES, Client, Cluster, run, until
 
-parser = argparse.ArgumentParser(prog="cargo xtask split-speed")
+parser = argparse.ArgumentParser(prog="cargo xtask bench split-speed")
 parser.add_argument("quorate")
 parser.add_argument("--only", choices=["cpu", "split"])
 parser.add_argument("--rounds", type=int, default=16)

@@ -1,4 +1,4 @@
-//! `cargo xtask teams`: several teams on one cluster of three nodes. `trials.py` has the trials.
+//! `cargo xtask trial teams`: several teams on one cluster of three nodes. `trials.py` has the trials.
 
 use crate::cluster::empty_dir;
 use crate::etcd_programs::kubernetes;
@@ -8,7 +8,7 @@ use crate::redis_packages::jobs;
 use std::path::{Path, PathBuf};
 use xtask::{binary, conda, packages, steps};
 
-const USAGE: &str = "usage: cargo xtask teams programs|flood|idle [--binary FILE]
+const USAGE: &str = "usage: cargo xtask trial teams programs|flood|idle [--binary FILE]
   programs  two Kubernetes API servers and two BullMQ applications, each with a keyspace and a user of its own
   flood     the latency of one team while another one sends as much as it can
   idle      the time to create a keyspace, and the cost of 500 idle ones";

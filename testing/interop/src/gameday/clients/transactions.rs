@@ -4,8 +4,8 @@
 //! only if none of the keys has changed since. If one has changed, the transaction had no effect; if it commits,
 //! everything that was read was true at that moment.
 
+use super::scene::{Scene, failed};
 use super::{join, mix};
-use crate::faults::scene::{Scene, failed};
 use quorate_check::history::{self, Value};
 use quorate_client::pb::response_op::Response;
 use quorate_client::{Client, Compare, Error, Op, Txn, pb};

@@ -7,15 +7,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// Enough space for etcd's two preallocated log segments of 64 MB, and for what a cell writes to disks that are not
-/// full.
+/// Enough space for what a fault writes to disks that are not full.
 pub const SMALL_DISK_LEN_BYTES: u64 = 384 << 20;
 /// Control groups of block devices.
 const GROUPS: &str = "/sys/fs/cgroup/blkio";
 const GROUP_NAME: &str = "quorate-faults-";
 const LIMIT: &str = "blkio.throttle.write_iops_device";
-/// A sync takes one or two operations.
-pub const SLOW_WRITES_PER_SECOND: u32 = 15;
 
 /// Makes the writes of a process to one disk slow, until this is dropped.
 pub struct SlowDisk {

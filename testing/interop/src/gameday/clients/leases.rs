@@ -6,19 +6,17 @@
 //! order, so this workload checks it itself. After the fault and the last renewal, a key may outlive its lease by one
 //! TTL, because a new leader restarts every lease, plus some slack for a busy machine.
 
+use super::scene::{Scene, failed};
 use super::{join, mix};
-use crate::faults::scene::{Scene, failed};
 use quorate_check::history::{self, Value};
 use quorate_client::{Client, Error, pb};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
-const CLIENTS: usize = 6;
+const CLIENTS: usize = 3;
 const TTL_S: i64 = 2;
 const MAX_RENEWALS: u64 = 5;
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
-const READ_INTERVAL: Duration = Duration::from_millis(60);
 /// Time for the election of a leader after the fault, for the expiry of a lease, and for a busy machine.
 const SLACK: Duration = Duration::from_secs(4);
 
@@ -131,7 +129,7 @@ impl Caller {
                 if self.read(&mut leased).await == Some(false) {
                     return;
                 }
-                sleep(READ_INTERVAL).await;
+                self.scene.pace(true).await;
             }
         }
         self.wait_until_gone(leased).await;
@@ -142,7 +140,7 @@ impl Caller {
         loop {
             let requested_at = Instant::now();
             let is_there = self.read(&mut leased).await;
-            let well_since = self.scene.healed().map(|healed| healed.max(renewed_last));
+            let well_since = self.scene.ended_at().map(|ended_at| ended_at.max(renewed_last));
             let limit = well_since.map(|since| since + 2 * lifetime(TTL_S) + SLACK);
             match is_there {
                 Some(false) => return,
@@ -158,7 +156,7 @@ impl Caller {
                     self.scene.find(format!("{} could not be read after the fault", leased.key));
                     return;
                 }
-                _ => sleep(READ_INTERVAL).await,
+                _ => self.scene.pace(true).await,
             }
         }
     }

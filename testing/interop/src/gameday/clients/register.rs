@@ -1,7 +1,7 @@
 //! Reads, writes and compare-and-sets of a few keys; at the end, each key is read from each member.
 
+use super::scene::{Scene, failed};
 use super::{join, mix};
-use crate::faults::scene::{Scene, failed};
 use quorate_check::history::{self, Value};
 use quorate_client::{Client, Compare, Op, Txn};
 use std::sync::Arc;

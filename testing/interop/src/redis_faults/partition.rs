@@ -1,16 +1,13 @@
-//! `cargo xtask redis-partition`: Redis client libraries write to both sides of a partition.
+//! `cargo xtask compat redis-partition`: Redis client libraries write to both sides of a partition.
 //!
 //! **Idea.** Three members run in network namespaces, and one of them is cut off from the others. `redis-cli`, redis-py
 //! and ioredis each add elements to a set and increment a counter of a causal keyspace, on every member. Afterwards,
 //! all members must return the same to each client, and nothing that was acknowledged may be missing.
 
-use super::members::{Members, launcher};
-use super::network::{self, address};
-use super::system::Programs;
-use super::workload::carts;
+use super::MEMBERS;
 use crate::cluster::empty_dir;
-use crate::etcd::System;
 use crate::namespaces::{self, INSIDE};
+use crate::network::{self, address};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -24,7 +21,7 @@ use xtask::{binary, packages, steps};
 
 const REDIS_PY: &str = "redis==8.2.1";
 const IOREDIS: &str = "ioredis@6.2.0";
-const MEMBERS: usize = 3;
+const KEYSPACES: &str = "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
 /// Elements that each client adds on each member.
 const ELEMENTS: usize = 30;
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,7 +65,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let libraries = root.join("target/redis-clients");
     let quorate = match arguments {
         [inside, option, binary] if inside == INSIDE && option == "--binary" => {
-            return test(root, &libraries, binary.into());
+            return test(root, &libraries, Path::new(binary));
         }
         [option, binary] if option == "--binary" => PathBuf::from(binary),
         [] => binary::build(root)?,
@@ -100,18 +97,12 @@ fn python(libraries: &Path) -> PathBuf {
     libraries.join("environment/bin/python")
 }
 
-fn test(root: &Path, libraries: &Path, quorate: PathBuf) -> Result<(), String> {
+fn test(root: &Path, libraries: &Path, quorate: &Path) -> Result<(), String> {
     namespaces::furnish()?;
     network::build(MEMBERS)?;
     let dir = root.join("target/redis-partition");
     empty_dir(&dir)?;
-    let programs = Programs { quorate, etcd: PathBuf::new(), run_name: String::new() };
-    let launcher = launcher(System::Quorate, &programs).nodes(MEMBERS).config(carts::DECLARATIONS);
-    let members = Members::start(launcher, &programs, &dir);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime
-        .map_err(|source| format!("cannot start the async runtime: {source}"))?
-        .block_on(members.leader())?;
+    let _nodes = super::start(quorate, &dir, KEYSPACES)?;
 
     let mut written = BTreeSet::new();
     write(libraries, "before", &mut written)?;

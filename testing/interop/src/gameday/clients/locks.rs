@@ -8,8 +8,8 @@
 //! key with the newest accepted token; a transaction compares it with the holder's token before writing. **Invariant.**
 //! Before a response is recorded, every `expire` that may have led to it is recorded.
 
+use super::scene::{Scene, certainly_did_nothing, failed};
 use super::{join, mix};
-use crate::faults::scene::{Scene, certainly_did_nothing, failed};
 use quorate_check::history::{self, Pending, Value};
 use quorate_client::{Client, Compare, Error, Op, Txn, pb};
 use quorate_types::Lock;
@@ -210,7 +210,7 @@ mod tests {
 
     /// Two holders. The first has not released the lock, and its lease can expire after `lifetime`.
     fn two_holders(lifetime: Duration) -> VerdictKind {
-        let scene = Scene::new(vec!["10.0.0.1:1".to_owned()], Duration::ZERO, false);
+        let scene = Scene::new(quorate_client::Config::new(["10.0.0.1:1"]), Duration::ZERO);
         let held = Held::default();
         held.add(Lease { id: 1, lock: "lock".to_owned(), safe_until: Instant::now() + lifetime });
         scene.recorder().client("a").invoke("acquire", "lock", Value::Nil).ok(7);

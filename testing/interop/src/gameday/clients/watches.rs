@@ -7,8 +7,8 @@
 //! response, and must end with the current content of the range. In addition, `quorate analyze history` checks the
 //! values as elements of a set: every watcher received each added element once, and nothing else.
 
+use super::scene::{Scene, failed};
 use super::{join, mix};
-use crate::faults::scene::{Scene, failed};
 use quorate_check::history::{self, Value};
 use quorate_client::mvccpb::event::EventType;
 use quorate_client::{Client, Keys, Op, Txn, WatchOptions, pb};

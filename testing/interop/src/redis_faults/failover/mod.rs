@@ -1,16 +1,14 @@
-//! `cargo xtask redis-failover`: client libraries must leave a leader that is cut off or killed.
+//! `cargo xtask compat redis-failover`: client libraries must leave a leader that is cut off or killed.
 //!
 //! **Idea.** Three members run in network namespaces. Clients of Redis Sentinel or Redis Cluster increment counters,
 //! wait for list elements and subscribe (`clients.py`, `clients.js`). Then the leader is cut off from the other
 //! members, but not from the clients, or it is killed. Each client must work again, without help from the application.
 
-use super::members::{Members, launcher};
-use super::network::{self, address};
-use super::system::Programs;
+use super::MEMBERS;
 use crate::cluster::empty_dir;
-use crate::etcd::System;
 use crate::libraries::Libraries;
 use crate::namespaces::{self, INSIDE};
+use crate::network::{self, address};
 use crate::process::output;
 use crate::redis_cluster::Target;
 use quorate_processes::Process;
@@ -23,7 +21,6 @@ use xtask::packages;
 const PYTHON: [&str; 2] = ["redis==8.2.1", "valkey-glide-sync==2.6.0"];
 const JAVASCRIPT: [&str; 2] = ["ioredis@6.2.0", "redis@6.4.0"];
 const DIR: &str = "target/redis-failover";
-const MEMBERS: usize = 3;
 const TIMING: &str = "election-timeout = 1000\n";
 const KEYSPACE: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
 
@@ -42,7 +39,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (target, others) = Target::take(arguments);
     match &others[..] {
         [] => {}
-        [inside] if inside == INSIDE => return test_all(root, target.binary(root)?),
+        [inside] if inside == INSIDE => return test_all(root, &target.binary(root)?),
         _ => return Err("options: --binary FILE   test this binary (a new build)".to_owned()),
     }
     if let Some(reason) = namespaces::obstacle() {
@@ -57,31 +54,25 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     }
 }
 
-fn test_all(root: &Path, quorate: PathBuf) -> Result<(), String> {
+fn test_all(root: &Path, quorate: &Path) -> Result<(), String> {
     namespaces::furnish()?;
     network::build(MEMBERS)?;
-    let programs = Programs { quorate, etcd: PathBuf::new(), run_name: String::new() };
     let mut outcome = Ok(());
     for followers in ["forward", "redirect"] {
         for fault in [Fault::CutOff, Fault::Killed] {
             println!("--redis-followers {followers}, {fault:?}:");
-            outcome = outcome.and(test(root, &programs, followers, fault));
+            outcome = outcome.and(test(root, quorate, followers, fault));
         }
     }
     outcome
 }
 
-fn test(root: &Path, programs: &Programs, followers: &str, fault: Fault) -> Result<(), String> {
+fn test(root: &Path, quorate: &Path, followers: &str, fault: Fault) -> Result<(), String> {
     let dir = root.join(DIR).join("members");
     empty_dir(&dir)?;
     let settings = format!("redis-followers = \"{followers}\"\n{TIMING}{KEYSPACE}");
     network::partition(&[], MEMBERS)?;
-    let launcher = launcher(System::Quorate, programs).nodes(MEMBERS).config(&settings);
-    let mut members = Members::start(launcher, programs, &dir);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime
-        .map_err(|source| format!("cannot start the async runtime: {source}"))?
-        .block_on(members.leader())?;
+    let mut nodes = super::start(quorate, &dir, &settings)?;
     let leader = redis_leader()?;
     // Clients ask the first address first, which is the worst case.
     let hosts = (0..MEMBERS).map(|offset| address((leader + offset) % MEMBERS));
@@ -89,7 +80,7 @@ fn test(root: &Path, programs: &Programs, followers: &str, fault: Fault) -> Resu
     let libraries = root.join(DIR);
     let start = |interpreter: PathBuf, program: &str| {
         let mut command = Command::new(interpreter);
-        command.arg(root.join("testing/interop/src/faults/redis_failover").join(program)).args(&arguments);
+        command.arg(root.join("testing/interop/src/redis_faults/failover").join(program)).args(&arguments);
         let log = dir.join(format!("{program}.log"));
         let mut process = Process::start(command.env("NODE_PATH", libraries.join("node_modules")), &log);
         process.wait_for("all clients work");
@@ -98,7 +89,7 @@ fn test(root: &Path, programs: &Programs, followers: &str, fault: Fault) -> Resu
     let clients =
         [start(libraries.join("environment/bin/python"), "clients.py"), start("node".into(), "clients.js")];
     match fault {
-        Fault::Killed => members.nodes[leader].kill(),
+        Fault::Killed => nodes[leader].kill(),
         Fault::CutOff => {
             let others = (0..MEMBERS).filter(|other| *other != leader);
             network::partition(
