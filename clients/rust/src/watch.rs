@@ -147,7 +147,14 @@ impl Watcher {
             if self.failures > 0 {
                 sleep(pause(PAUSES, self.failures)).await;
             }
-            let (endpoint, channel) = self.core.stream_channel().await?;
+            let (endpoint, channel) = match self.core.stream_channel().await {
+                // A watch outlasts an outage, also if it has to log in again.
+                Err(Error::Unavailable { .. }) => {
+                    self.failures += 1;
+                    continue;
+                }
+                opened => opened?,
+            };
             let (requests, receiver) = mpsc::channel(MAX_UNSENT_REQUESTS);
             let create =
                 pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.create_request())) };
