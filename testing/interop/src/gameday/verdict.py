@@ -203,6 +203,9 @@ class Run:
             findings = self.cluster.get("/v1/health")["findings"]
         except ERRORS as error:
             return f"health does not respond: {error}"
+        # Rule 2 reports a death. Its finding would last for ten minutes.
+        if any(machine.deaths for machine in self.cluster.machines):
+            findings = [finding for finding in findings if finding["kind"] != "node-crashes"]
         problems = [f"{finding['kind']}: {finding['problem']}" for finding in findings if finding["severity"] != "note"]
         return " ".join(problems) or None
 
