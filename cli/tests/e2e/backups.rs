@@ -19,7 +19,7 @@ fn json(cluster: &Cluster, line: &str) -> Value {
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_mistake_is_undone_and_a_cluster_is_restored() {
-    let mut cluster = Cluster::start(&steady().users("pw"));
+    let mut cluster = Cluster::start(&steady());
     let dir = tempfile::tempdir().unwrap();
     let base = dir.path().to_str().unwrap();
     fs::write(dir.path().join("key"), KEY).unwrap();

@@ -1,9 +1,9 @@
 //! A cache stays writable when a node reaches its memory limit, and lets one client compute a missing value.
 
-use crate::cluster::{Cluster, launcher};
+use crate::cluster::{Cluster, launcher, redis_as_root};
 use bytes::Bytes;
 use quorate_redis_oracle::Connection;
-use quorate_resp::{Protocol, Reply};
+use quorate_resp::Reply;
 
 const KEYSPACE: &str = r#"
 [[keyspace]]
@@ -30,7 +30,7 @@ fn check(is_small_preferred: bool) {
     cluster[0].flag("--region", "used").flag("--memory-limit", limit(is_small_preferred));
     cluster[1].flag("--region", "other").flag("--memory-limit", limit(!is_small_preferred));
     cluster.start_all();
-    let mut connection = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
+    let mut connection = redis_as_root(cluster[0].addresses.redis_socket());
     let value = "v".repeat(VALUE_LEN_BYTES);
     let has_evicted_many = (0..ROUNDS_MAX).any(|round| {
         let key = round.to_string();
@@ -58,7 +58,7 @@ fn a_cache_evicts_for_a_follower() {
 #[test]
 fn one_client_of_all_nodes_computes_a_missing_value() {
     let cluster = launcher().config(KEYSPACE).start();
-    let open = |at: usize| Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2);
+    let open = |at: usize| redis_as_root(cluster[at].addresses.redis_socket());
     let mut first = open(0);
     // A blocking command would spend its timeout on the election.
     while send_request(&mut first, &["DBSIZE"]).is_error() {}
@@ -84,7 +84,8 @@ fn one_client_of_all_nodes_computes_a_missing_value() {
     assert!(matches!(late, Reply::Null | Reply::NullArray), "{late:?}");
 
     // A client must not keep a value that it has waited for, because the write has not told it.
-    let mut caching = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp3);
+    let mut caching = redis_as_root(cluster[0].addresses.redis_socket());
+    send_request(&mut caching, &["HELLO", "3"]);
     send_request(&mut caching, &["CLIENT", "TRACKING", "on"]);
     assert_eq!(
         send_request(&mut caching, &["CACHE.BGET", "page", "0", "60"]),

@@ -1,17 +1,18 @@
 //! Clusters of the tested binary, with the parts that need a client.
 
-use crate::process::{POLL_INTERVAL, TIMEOUT, Turn, survey, take_turn};
-use quorate_client::{Client, Config, Routing};
+use crate::process::{POLL_INTERVAL, TIMEOUT, Turn, survey, take_turn, wait_until};
+use quorate_client::{Client, Config, Routing, User};
 use quorate_health::status::KeyspaceStatus;
-use quorate_processes::Launcher;
+use quorate_processes::{Launcher, ROOT_PASSWORD};
+use quorate_redis_oracle::Connection;
+use quorate_resp::{Protocol, Reply};
+use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// How many nodes a cluster has by default.
 pub const NODES: usize = 3;
-/// The password in a [`secured`] cluster.
-pub const ROOT_PASSWORD: &str = "password-of-root";
 /// How long a node may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,9 +27,29 @@ pub fn steady() -> Launcher {
     launcher().flags(&["--election-timeout", "1000"])
 }
 
-/// One node with TLS and users.
+/// One node with TLS.
 pub fn secured() -> Launcher {
-    launcher().nodes(1).tls().users(ROOT_PASSWORD)
+    launcher().nodes(1).tls()
+}
+
+/// The settings of a client that logs in as `root`, if its cluster requires that.
+pub fn config_as_root(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Config {
+    let mut config = Config::new(endpoints);
+    config.user = Some(User { name: "root".to_owned(), password: ROOT_PASSWORD.to_owned() });
+    config
+}
+
+/// A Redis client that has logged in as `root`, if its node requires that.
+pub fn redis_as_root(address: SocketAddr) -> Connection {
+    let mut connection = Connection::open(address, Protocol::Resp2);
+    let needs_login = |reply| matches!(reply, Reply::Error(text) if text.starts_with(b"NOAUTH"));
+
+    // The node may need a moment to learn of the user.
+    wait_until("root has logged in", || {
+        connection.send_request(&["AUTH".into(), "root".into(), ROOT_PASSWORD.into()]) == Reply::OK
+            || !needs_login(connection.send_request(&["PING".into()]))
+    });
+    connection
 }
 
 /// A cluster that never runs beside a test that measures. Dropping it kills its processes and deletes its data.
@@ -69,7 +90,7 @@ impl Cluster {
 
     /// A client that takes turns among some nodes.
     pub fn client(&self, nodes: &[usize], timeout: Duration) -> Client {
-        let mut config = Config::new(nodes.iter().map(|at| self.endpoint(*at)));
+        let mut config = config_as_root(nodes.iter().map(|at| self.endpoint(*at)));
         config.routing = Routing::RoundRobin;
         config.timeout = timeout;
         Client::connect(config).unwrap()

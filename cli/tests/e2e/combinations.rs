@@ -1,6 +1,6 @@
 //! Features that must work together with levels, tenants, backups and the protection of peers.
 
-use crate::cluster::{Cluster, launcher, steady};
+use crate::cluster::{Cluster, launcher, redis_as_root, steady};
 use crate::process::{run, start, survey, wait_until};
 use crate::redis_files::{redis, send_request};
 use quorate_redis_oracle::{Connection, Server};
@@ -11,7 +11,7 @@ struct Client(Connection);
 
 impl Client {
     fn open(cluster: &Cluster, at: usize, first_command: &str) -> Client {
-        let mut client = Client(Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2));
+        let mut client = Client(redis_as_root(cluster[at].addresses.redis_socket()));
         client.until(first_command, "OK");
         client
     }
@@ -81,7 +81,7 @@ fn an_eventual_keyspace_watches_throttles_sorts_and_splits() {
 
 #[test]
 fn a_tenant_has_its_own_notifications_and_flushes_in_scripts() {
-    let mut cluster = Cluster::start(&steady().nodes(1).users("pw"));
+    let mut cluster = Cluster::start(&steady().nodes(1));
     for (name, level) in [("shop", "linearizable"), ("carts", "causal")] {
         cluster.run(&format!("keyspace create {name} --data redis --level {level}"));
         cluster.run(&format!("user add {name}:pw --home {name} --owner"));

@@ -6,7 +6,7 @@ use crate::teams::{Redis, check, root};
 
 #[test]
 fn commands_say_how_much_they_would_lose_and_change_nothing() {
-    let cluster = Cluster::start(&steady().nodes(1).users("pw"));
+    let cluster = Cluster::start(&steady().nodes(1));
     let mut redis = Redis::log_in(&cluster, 0, "root");
     redis.until("EVAL for~i=1,500~do~redis.call('set',i,i)~end~return~1 0", "Integer(1)");
     for line in [
@@ -54,7 +54,7 @@ fn commands_say_how_much_they_would_lose_and_change_nothing() {
 
 #[test]
 fn redis_data_is_read_and_errors_name_their_cause() {
-    let cluster = Cluster::start(&steady().nodes(1).users("pw").flags(&["--slow-request", "20ms"]));
+    let cluster = Cluster::start(&steady().nodes(1).flags(&["--slow-request", "20ms"]));
     let mut redis = Redis::log_in(&cluster, 0, "root");
     redis.until("MSET a*1 one ab two", "OK");
     redis.check("RPUSH a*2 x y", "Integer(2)");

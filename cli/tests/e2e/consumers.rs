@@ -1,11 +1,11 @@
 //! `quorate service consume` and `quorate service relay` with a cluster: shards, killed nodes and sagas.
 
-use crate::cluster::{Cluster, steady};
+use crate::cluster::{Cluster, redis_as_root, steady};
 use crate::process::{run, start, wait_until};
 use crate::web::Web;
 use quorate_processes::free_address;
 use quorate_redis_oracle::Connection;
-use quorate_resp::{Protocol, Reply};
+use quorate_resp::Reply;
 use quorate_types::Bytes;
 use std::process::Command;
 
@@ -13,7 +13,7 @@ const PLAYERS: usize = 100;
 const SCORES: usize = 6_000;
 
 fn connect(cluster: &Cluster, database: u16) -> Connection {
-    let mut connection = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
+    let mut connection = redis_as_root(cluster[0].addresses.redis_socket());
     assert_eq!(send(&mut connection, &format!("SELECT {database}")), Reply::OK);
     connection
 }
@@ -102,7 +102,7 @@ fn a_strict_transaction_does_nothing_if_a_command_fails() {
 fn one_relay_starts_a_saga_for_each_order() {
     let Some(database) = quorate_processes::postgres_database() else { return };
     let cluster = Cluster::start(&steady().nodes(1));
-    let web = Web::new(cluster.endpoint(0));
+    let web = Web::as_root(cluster.endpoint(0));
     let definition = "[saga]\nname = 'order'\n[[step]]\nname = 'pay'\nkind = 'wait'\nsignal = true";
     assert_eq!(web.send("PUT /v1/sagas/definitions/order", definition).status, 200);
     let sql = |sql: &str| Command::new("psql").args([&database, "-qAtc", sql]).output().unwrap().stdout;

@@ -32,7 +32,10 @@ impl Etcdctl {
 
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("etcdctl");
-        command.env("ETCDCTL_API", "3").args(["--endpoints", &self.endpoints]).args(arguments);
+        command
+            .env("ETCDCTL_API", "3")
+            .args(["--endpoints", &self.endpoints, "--user", "root:pw"])
+            .args(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }

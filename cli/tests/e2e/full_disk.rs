@@ -1,13 +1,11 @@
 //! A disk that is almost full, and one that is full under the log or under the tables.
 
-use crate::cluster::{Cluster, launcher};
+use crate::cluster::{Cluster, launcher, redis_as_root};
 use crate::history::{History, RECORDED};
 use crate::process::{TIMEOUT, run};
 use quorate_client::pb::RangeRequest;
 use quorate_client::{Client, Keys};
 use quorate_processes::SmallDisk;
-use quorate_redis_oracle::Connection;
-use quorate_resp::Protocol;
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -65,7 +63,7 @@ async fn what_adds_no_data_is_done_on_a_disk_that_is_almost_full() {
     let refused = client.delete(Keys::prefix("large/")).await.unwrap_err().to_string();
     assert!(refused.contains("delete at most"), "{refused}");
     assert_eq!(client.delete("large/0").await.unwrap().deleted, 1);
-    let mut redis = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
+    let mut redis = redis_as_root(cluster[0].addresses.redis_socket());
     let mut send_request = |line: &str| {
         redis.send_request(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>())
     };

@@ -1,6 +1,6 @@
 //! `quorate import` copies a running Redis or etcd, follows its changes, and ends with everything that the source has.
 
-use crate::cluster::{Cluster, launcher};
+use crate::cluster::{Cluster, launcher, redis_as_root};
 use crate::process::{run, start, take_turn, wait_until};
 use crate::redis_files::{fill, redis, send_request};
 use quorate_processes::Addresses;
@@ -81,7 +81,7 @@ fn changes_from_a_replica_reach_the_database_that_its_primary_had_selected() {
     add();
     import.signal("INT");
     assert!(import.wait().success());
-    let mut copy = Connection::open(to.parse().unwrap(), Protocol::Resp2);
+    let mut copy = redis_as_root(to.parse().unwrap());
     assert_eq!(send_request(&mut copy, "DBSIZE"), Reply::Integer(0));
     send_request(&mut copy, "SELECT 3");
     assert_eq!(send_request(&mut copy, "GET balance"), Reply::text("150"));
@@ -106,7 +106,7 @@ fn an_import_fails_instead_of_ending_with_other_data() {
     moved.wait_for("has come from database 1");
     assert!(!moved.wait().success());
 
-    let mut copy = Connection::open(to.parse().unwrap(), Protocol::Resp2);
+    let mut copy = redis_as_root(to.parse().unwrap());
     for (connection, name) in [(&mut source, "new"), (&mut copy, "present")] {
         let code = format!("#!lua name={name}\nredis.register_function('f', function() end)");
         connection.send_request(&["FUNCTION".into(), "LOAD".into(), code.into()]);
@@ -161,7 +161,7 @@ fn start_sharded() -> (Cluster, String, Connection) {
     let keyspace = "[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'linearizable'\nshards = 8\n";
     let cluster = Cluster::start(&launcher().nodes(1).config(keyspace));
     let address = cluster[0].addresses.redis.clone();
-    let mut connection = Connection::open(address.parse().unwrap(), Protocol::Resp2);
+    let mut connection = redis_as_root(address.parse().unwrap());
     send_request(&mut connection, "KEYSPACE carts");
     (cluster, address, connection)
 }

@@ -1,9 +1,9 @@
 //! Jobs end as done or undone, whatever happens to their command and to the node of their controller.
 
-use crate::cluster::{Cluster, NODES, launcher, others, steady};
+use crate::cluster::{Cluster, NODES, launcher, others, redis_as_root, steady};
 use crate::process::{quorate, run, wait_until};
 use quorate_redis_oracle::Connection;
-use quorate_resp::{Protocol, Reply};
+use quorate_resp::Reply;
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -36,7 +36,7 @@ struct Redis(Connection);
 
 impl Redis {
     fn open(cluster: &Cluster, at: usize, database: u16) -> Redis {
-        let mut redis = Redis(Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2));
+        let mut redis = Redis(redis_as_root(cluster[at].addresses.redis_socket()));
         wait_until("the database can be selected", || redis.send(&format!("SELECT {database}")) == Reply::OK);
         redis
     }

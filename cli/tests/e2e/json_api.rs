@@ -10,7 +10,7 @@ const TIMEOUT: &str = "60";
 
 fn curl(endpoint: &str, path: &str, body: &Value) -> Command {
     let mut command = Command::new("curl");
-    command.args(["--silent", "--show-error", "--no-buffer", "--max-time", TIMEOUT]);
+    command.args(["--silent", "--show-error", "--no-buffer", "--max-time", TIMEOUT, "--user", "root:pw"]);
     command.args(["--data", &body.to_string(), &format!("http://{endpoint}/v3/{path}")]);
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     command

@@ -1,9 +1,8 @@
 //! Keyspaces are created, altered and deleted while a cluster runs, also while one node is down.
 
-use crate::cluster::{Cluster, NODES, launcher, others};
+use crate::cluster::{Cluster, NODES, launcher, others, redis_as_root};
 use crate::process::{quorate, wait_until};
-use quorate_redis_oracle::Connection;
-use quorate_resp::{Protocol, Reply};
+use quorate_resp::Reply;
 use serde_json::Value;
 use std::io::Write;
 use std::process::Stdio;
@@ -39,7 +38,7 @@ fn show(cluster: &Cluster, name: &str) -> Value {
 
 /// Sends a command to one database of a node. Returns the reply, or the error of `SELECT`.
 fn redis(cluster: &Cluster, at: usize, database: u16, line: &str) -> String {
-    let mut connection = Connection::open(cluster[at].addresses.redis_socket(), Protocol::Resp2);
+    let mut connection = redis_as_root(cluster[at].addresses.redis_socket());
     let mut send = |line: &str| {
         let arguments: Vec<bytes::Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
         connection.send_request(&arguments)
@@ -222,7 +221,7 @@ fn a_keyspace_with_data_gets_replicas_and_splits() {
 
 #[test]
 fn the_limit_of_whole_values_is_the_same_before_and_after_a_split() {
-    let cluster = Cluster::start(&crate::cluster::steady().nodes(1).users("pw"));
+    let cluster = Cluster::start(&crate::cluster::steady().nodes(1));
     cluster.run("keyspace alter redis --replicas 3 --yes");
     let mut redis = crate::teams::Redis::log_in(&cluster, 0, "root");
     // The keys a and b are in different halves.
@@ -238,7 +237,7 @@ fn the_limit_of_whole_values_is_the_same_before_and_after_a_split() {
 
 #[test]
 fn a_leaderboard_moves_to_a_keyspace_without_a_leader_if_its_rules_merge() {
-    let cluster = Cluster::start(&crate::cluster::steady().nodes(1).users("pw"));
+    let cluster = Cluster::start(&crate::cluster::steady().nodes(1));
     let mut redis = crate::teams::Redis::log_in(&cluster, 0, "root");
     redis.until("LB.CREATE sums MERGE sum", "OK");
     redis.check("LB.ADD sums 40 ann", "40");

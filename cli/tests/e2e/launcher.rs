@@ -1,6 +1,6 @@
 //! Each option of the launcher takes effect. These tests are also the shortest examples.
 
-use crate::cluster::{Cluster, launcher};
+use crate::cluster::{Cluster, launcher, redis_as_root};
 use crate::process::{run, wait_until};
 use quorate_processes::{ClockOffsets, Node, SmallDisk};
 use quorate_redis_oracle::Connection;
@@ -10,7 +10,7 @@ use std::time::SystemTime;
 /// The exit code of a command that no node has served.
 const UNAVAILABLE: i32 = 3;
 
-/// The exit code of a linearizable read without TLS and without a login.
+/// The exit code of a linearizable read without TLS.
 fn plain_read(node: &Node) -> Option<i32> {
     run(&["kv", "get", "color", "--endpoints", &node.addresses.client, "--timeout", "2s"]).status.code()
 }
@@ -23,14 +23,15 @@ fn a_cluster_with_tls_serves_no_plain_client() {
 }
 
 #[test]
-fn a_cluster_with_users_requires_a_login() {
-    let cluster = Cluster::start(&launcher().nodes(1).users("secret"));
+fn a_cluster_requires_a_login() {
+    let cluster = Cluster::start(&launcher().nodes(1));
     cluster.run("kv put color red");
     let mut redis = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
     let reply = redis.send_request(&["DBSIZE".into()]);
     assert!(matches!(&reply, Reply::Error(text) if text.starts_with(b"NOAUTH")), "{reply:?}");
+
     cluster.run("user disable --yes");
-    assert_eq!(plain_read(&cluster[0]), Some(0));
+    assert_eq!(redis.send_request(&["PING".into()]), Reply::Simple("PONG".into()));
 }
 
 #[test]
@@ -65,7 +66,7 @@ fn a_node_with_a_wrong_clock_reports_the_wrong_time() {
     let cluster = Cluster::start(&launcher().nodes(1).movable_clocks());
     let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() as i64;
     cluster[0].set_clocks(ClockOffsets { wall_ns: DAY_S * 1_000_000_000, monotonic_ns: 0 });
-    let mut redis = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
+    let mut redis = redis_as_root(cluster[0].addresses.redis_socket());
     let Reply::Array(time) = redis.send_request(&["TIME".into()]) else { panic!("a time is an array") };
     let Reply::Bulk(seconds) = &time[0] else { panic!("{time:?}") };
     assert!(str::from_utf8(seconds).unwrap().parse::<i64>().unwrap() >= now_s + DAY_S, "{time:?}");

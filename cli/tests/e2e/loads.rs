@@ -1,12 +1,11 @@
 //! Undos, restores and imports: what they change, what they leave alone, and that their comparison can fail.
 
-use crate::cluster::{Cluster, steady};
+use crate::cluster::{Cluster, config_as_root, redis_as_root, steady};
 use crate::process::{run, wait_until};
 use crate::redis_files::{redis, send_request};
-use quorate_client::{Client, Config, Keys, WatchOptions, pb};
+use quorate_client::{Client, Keys, WatchOptions, pb};
 use quorate_control::jobs::{Feed, FeedRequest};
-use quorate_redis_oracle::Connection;
-use quorate_resp::{Protocol, Reply};
+use quorate_resp::Reply;
 use quorate_types::codec::{Codec, decode_whole};
 use serde_json::{Value, json};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -30,7 +29,7 @@ fn changes(report: &Value) -> Value {
 }
 
 fn client(cluster: &Cluster, keyspace: &str) -> Client {
-    let mut config = Config::new(cluster.endpoints().split(',').map(str::to_owned));
+    let mut config = config_as_root(cluster.endpoints().split(',').map(str::to_owned));
     config.keyspace = Some(keyspace.to_owned());
     config.timeout = Duration::from_secs(60);
     Client::connect(config).unwrap()
@@ -113,7 +112,7 @@ fn an_undo_of_some_redis_keys_keeps_the_others_and_can_be_undone() {
     let dir = tempfile::tempdir().unwrap();
     let quorate = |line: &str| quorate(&cluster.endpoints(), line).unwrap();
     quorate("keyspace create carts --level linearizable --data redis --select 2 --shards 3");
-    let mut redis = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
+    let mut redis = redis_as_root(cluster[0].addresses.redis_socket());
     for line in ["SELECT 2", "MSET a1 old a2 old a9 old b1 old b2 old", "PEXPIREAT a2 4102444800000"] {
         send_request(&mut redis, line);
     }
@@ -159,7 +158,7 @@ fn an_undo_is_refused_if_its_keys_would_not_fit_or_be_out_of_reach() {
     let quorate = |line: &str| quorate(&cluster.endpoints(), line);
     let create = "keyspace create carts --level linearizable --data redis --maxmemory 2mb --select";
     quorate(&format!("{create} 2")).unwrap();
-    let mut redis = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
+    let mut redis = redis_as_root(cluster[0].addresses.redis_socket());
     send_request(&mut redis, "SELECT 2");
     send_request(&mut redis, &format!("SET old {}", "x".repeat(1_500_000)));
     let undo = format!("backup restore carts --at {} --in-place --yes", backed_up(&cluster, dir.path()));
@@ -179,7 +178,7 @@ fn a_causal_keyspace_is_restored_while_a_node_is_down() {
     let dir = tempfile::tempdir().unwrap();
     quorate(&cluster.endpoints(), "keyspace create carts --level causal --data redis --writes 3").unwrap();
     let send = |address, keyspace: &str, line| {
-        let mut redis = Connection::open(address, Protocol::Resp2);
+        let mut redis = redis_as_root(address);
         send_request(&mut redis, &format!("KEYSPACE {keyspace}"));
         send_request(&mut redis, line)
     };
@@ -191,7 +190,7 @@ fn a_causal_keyspace_is_restored_while_a_node_is_down() {
     assert_eq!(send(first, "before", "SCARD cart"), Reply::Integer(2));
     cluster.start_all();
     wait_until("the node catches up", || {
-        let mut redis = Connection::open(last, Protocol::Resp2);
+        let mut redis = redis_as_root(last);
         redis.send_request(&["KEYSPACE".into(), "before".into()]);
         redis.send_request(&["SCARD".into(), "cart".into()]) == Reply::Integer(2)
     });
@@ -285,7 +284,7 @@ async fn each_source_finds_a_key_that_was_dropped_doubled_or_misplaced() {
     let cluster = Cluster::start(&steady().nodes(1));
     let dir = tempfile::tempdir().unwrap();
     let Some((server, mut source)) = redis(dir.path(), "source.rdb") else { return };
-    let mut ours = Connection::open(cluster[0].addresses.redis_socket(), Protocol::Resp2);
+    let mut ours = redis_as_root(cluster[0].addresses.redis_socket());
     for line in ["CONFIG SET repl-diskless-sync-delay 0", "RPUSH list a b", "SAVE"] {
         send_request(&mut source, line);
     }

@@ -1,13 +1,12 @@
 //! A cluster that grows from one to five, loses its first member, shrinks and replaces a dead member, while a client
 //! writes all the time. Its causal keyspace loses nothing either.
 
-use crate::cluster::{Cluster, launcher};
+use crate::cluster::{Cluster, launcher, redis_as_root};
 use crate::process::{POLL_INTERVAL, TIMEOUT, run, survey, wait_until};
 use quorate_client::{Client, Keys, pb};
 use quorate_health::NodeState;
 use quorate_processes::Node;
-use quorate_redis_oracle::Connection;
-use quorate_resp::{Protocol, Reply};
+use quorate_resp::Reply;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -115,7 +114,7 @@ impl Growing {
 
 /// Sends a command to a member's causal keyspace, and retries while the member copies the data.
 fn cart_command(member: &Node, line: &str) -> Reply {
-    let mut connection = Connection::open(member.addresses.redis_socket(), Protocol::Resp2);
+    let mut connection = redis_as_root(member.addresses.redis_socket());
     let mut send_request = |line: &str| {
         connection
             .send_request(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<bytes::Bytes>>())

@@ -1,9 +1,9 @@
 //! Lost responses: the client retries, and each write is applied once.
 
-use crate::cluster::{Cluster, steady};
+use crate::cluster::{Cluster, config_as_root, steady};
 use crate::process::{TIMEOUT, run, wait_until};
 use crate::web::Web;
-use quorate_client::{Client, Config};
+use quorate_client::Client;
 use quorate_processes::SmallDisk;
 use std::process::Output;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ fn is_response_to_lose(bytes: &[u8], lose: &AtomicUsize) -> bool {
 async fn a_write_whose_response_is_lost_is_sent_again_and_done_once() {
     let cluster = Cluster::start(&steady());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut config = Config::new([listener.local_addr().unwrap().to_string()]);
+    let mut config = config_as_root([listener.local_addr().unwrap().to_string()]);
     config.timeout = TIMEOUT;
     let lose = Arc::new(AtomicUsize::new(0));
     let proxy = tokio::spawn(proxy(listener, cluster.endpoint(0).to_owned(), lose.clone()));
@@ -111,7 +111,7 @@ fn a_repeated_write_gets_its_response_although_the_disk_is_low() {
     }
     let reserve = ["--disk-reserve-bytes", "67108864", "--segment-bytes", "1048576"];
     let cluster = Cluster::start(&steady().nodes(1).small_disks(128 << 20).flags(&reserve));
-    let web = Web::new(cluster.endpoint(0));
+    let web = Web::as_root(cluster.endpoint(0));
     let opened = web.with("quorate-write", "open").send("POST /v3/maintenance/status", "{}");
     let session = opened.headers["quorate-write"].to_str().unwrap();
     let put = |web: &Web| web.send("POST /v3/kv/put", r#"{"key": "aw==", "value": "dg=="}"#).status;

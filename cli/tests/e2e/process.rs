@@ -1,5 +1,6 @@
 //! Processes of the tested binary.
 
+use quorate_processes::ROOT_PASSWORD;
 pub use quorate_processes::{Process, free_address};
 use std::cell::RefCell;
 use std::ffi::OsStr;
@@ -13,9 +14,11 @@ use std::time::{Duration, Instant};
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The binary.
+/// The binary. It logs in as `root`, unless it gets `--user`.
 pub fn quorate() -> Command {
-    Command::new(env!("CARGO_BIN_EXE_quorate"))
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.env("QUORATE_USER", format!("root:{ROOT_PASSWORD}"));
+    command
 }
 
 /// Runs the binary until it ends by itself.

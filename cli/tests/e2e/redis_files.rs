@@ -1,6 +1,6 @@
 //! Moves data from Redis to a node and back through dump files. Redis' own digest shows that nothing is lost.
 
-use crate::cluster::{Cluster, launcher};
+use crate::cluster::{Cluster, launcher, redis_as_root};
 use crate::process::{run, take_turn, wait_until};
 use bytes::Bytes;
 use quorate_processes::Addresses;
@@ -110,7 +110,7 @@ fn redis_data_comes_and_goes_by_files() {
     assert_eq!(about_groups.map(|line| send_request(&mut back, line)), groups);
 
     // Replacing a leaderboard also deletes its scores, which are stored under separate keys.
-    let mut ours_live = Connection::open(redis_clients.parse().unwrap(), Protocol::Resp2);
+    let mut ours_live = redis_as_root(redis_clients.parse().unwrap());
     send_request(&mut ours_live, "LB.CREATE game MERGE max");
     send_request(&mut ours_live, "LB.ADD game 5 ann 7 bob");
     let rank = send_request(&mut ours_live, "LB.RANK game ann");
@@ -135,7 +135,7 @@ fn start_carts(name: &str, level: &str) -> (Cluster, String, String) {
 }
 
 fn open(address: &str) -> Connection {
-    let mut connection = Connection::open(address.parse().unwrap(), Protocol::Resp2);
+    let mut connection = redis_as_root(address.parse().unwrap());
     send_request(&mut connection, "SELECT 2");
     connection
 }

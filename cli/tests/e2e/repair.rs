@@ -1,6 +1,6 @@
 //! Shards of nodes that are gone for good.
 
-use crate::cluster::{Cluster, ROOT_PASSWORD, launcher, secured};
+use crate::cluster::{Cluster, launcher, secured};
 use crate::keyspaces::expect;
 use crate::process::{quorate, run, survey, wait_until};
 use quorate_health::{NodeState, ShardHealth};
@@ -240,9 +240,7 @@ fn writes_that_only_stopped_nodes_have_are_not_given_up_silently() {
 fn only_root_can_recover() {
     let cluster = Cluster::start(&secured());
     cluster.run("user add ada:a-long-password");
-    for (user, expect) in
-        [("ada:a-long-password", "permission denied"), (&format!("root:{ROOT_PASSWORD}"), "n1 responds")]
-    {
+    for (user, expect) in [("ada:a-long-password", "permission denied"), ("root:pw", "n1 responds")] {
         let output = run(&[
             "member",
             "recover",

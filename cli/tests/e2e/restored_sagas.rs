@@ -13,7 +13,10 @@ fn restored_sagas_wait_for_an_operator() {
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().join("backup").display().to_string();
     let old = Cluster::start(&steady().nodes(1));
-    assert_eq!(Web::new(old.endpoint(0)).send("PUT /v1/sagas/definitions/approval", APPROVAL).status, 200);
+    assert_eq!(
+        Web::as_root(old.endpoint(0)).send("PUT /v1/sagas/definitions/approval", APPROVAL).status,
+        200
+    );
     old.run("saga start approval {} --id a1");
     old.run(&format!("snapshot save --all {backup}"));
 
@@ -51,14 +54,17 @@ fn a_restore_ends_locks_and_keeps_idempotency_keys_and_ended_sagas() {
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().join("backup").display().to_string();
     let send = |cluster: &Cluster, line: &str, body: Value| -> Value {
-        let web = Web::new(cluster.endpoint(0)).with("idempotency-key", "k");
+        let web = Web::as_root(cluster.endpoint(0)).with("idempotency-key", "k");
         serde_json::from_str(&web.send(line, &body.to_string()).body).unwrap()
     };
     let pay = |cluster: &Cluster| send(cluster, "POST /v1/idempotency/pay", json!({ "fingerprint": "f" }));
     let count = |cluster: &Cluster| send(cluster, "POST /v1/keyspaces/redis/commands", json!(["INCR", "n"]));
 
     let old = Cluster::start(&steady().nodes(1));
-    assert_eq!(Web::new(old.endpoint(0)).send("PUT /v1/sagas/definitions/approval", APPROVAL).status, 200);
+    assert_eq!(
+        Web::as_root(old.endpoint(0)).send("PUT /v1/sagas/definitions/approval", APPROVAL).status,
+        200
+    );
     old.run("saga start approval {} --id a1");
     old.run("saga signal a1 approve {}");
     let paid = json!({ "attempt": pay(&old)["attempt"], "response": { "status": 201 } });

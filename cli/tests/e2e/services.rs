@@ -128,9 +128,7 @@ fn json_of(reply: &Reply) -> Value {
 }
 
 fn start(launcher: quorate_processes::Launcher) -> Cluster {
-    let cluster = Cluster::start(&launcher.flags(&["--bcrypt-cost", "4"]));
-    cluster.run("user add root:pw --role root");
-    cluster.run("user enable");
+    let cluster = Cluster::start(&launcher);
     add_team(&cluster, "shop");
     cluster
 }

@@ -77,9 +77,7 @@ pub fn client(cluster: &Cluster, user: &str) -> Client {
 #[tokio::test]
 #[ignore = "slow"]
 async fn teams_share_a_cluster() {
-    let cluster = Cluster::start(&steady().flags(&["--bcrypt-cost", "4"]));
-    root(&cluster, "user add root:pw --role root");
-    root(&cluster, "user enable");
+    let cluster = Cluster::start(&steady());
     root(&cluster, "keyspace create shop --level linearizable --audit deletes");
     root(&cluster, "keyspace create carts --level causal --data redis --select 2");
     root(&cluster, "keyspace create jobs --level linearizable --data redis --shards 4");

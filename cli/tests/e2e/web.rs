@@ -1,8 +1,11 @@
 //! A blocking client for the HTTP API of a node without TLS.
 
 use crate::process::TIMEOUT;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use quorate_http::HttpClient;
+use quorate_processes::ROOT_PASSWORD;
 use quorate_tls::TlsOptions;
 use std::rc::Rc;
 use tokio::runtime::{Builder, Runtime};
@@ -27,6 +30,12 @@ impl Web {
     pub fn new(endpoint: &str) -> Web {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         Web { runtime: Rc::new(runtime), endpoint: endpoint.to_owned(), headers: HeaderMap::new() }
+    }
+
+    /// A client that has logged in as `root`.
+    pub fn as_root(endpoint: &str) -> Web {
+        Web::new(endpoint)
+            .with("authorization", &format!("Basic {}", STANDARD.encode(format!("root:{ROOT_PASSWORD}"))))
     }
 
     /// A client that also sends this header.

@@ -31,7 +31,7 @@ impl System {
     pub fn launcher(self, etcd: &Path, quorate: &Path, token: &str) -> Launcher {
         match self {
             System::Etcd => Launcher::etcd(etcd).flags(&["--initial-cluster-token", token]),
-            System::Quorate => Launcher::new(quorate).flags(&["--cluster-token", token]),
+            System::Quorate => Launcher::new(quorate).without_logins().flags(&["--cluster-token", token]),
         }
     }
 }

@@ -171,7 +171,8 @@ impl RedisCluster {
     pub fn start(binary: &Path, dir: &Path, kind: Kind, flags: &[&str]) -> Result<RedisCluster, String> {
         let (count, shards) = if kind == Kind::Sharded { (6, SHARDS) } else { (3, "") };
         empty_dir(dir)?;
-        let launcher = Launcher::new(binary).nodes(count).dir(dir).config(KEYSPACE).config(shards);
+        let launcher =
+            Launcher::new(binary).without_logins().nodes(count).dir(dir).config(KEYSPACE).config(shards);
         let mut nodes = launcher.flags(&TIMING).flags(flags).prepare();
         for (at, node) in nodes.iter_mut().enumerate() {
             node.flag("--weight", if at == 0 { "1" } else { HEAVY }).spawn();

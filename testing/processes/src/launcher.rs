@@ -5,10 +5,14 @@ use crate::ports::Addresses;
 use crate::setup::{Options, Setup};
 use std::path::Path;
 
+/// The password of `root`, who is the only user at first.
+pub const ROOT_PASSWORD: &str = "pw";
+
 /// Describes a cluster, and starts it.
 ///
 /// By default, it has three nodes on free ports of loopback, and a temporary directory that is deleted with it.
-/// The nodes are set to unequal numbers of cores, unless the environment has `QUORATE_CORES`.
+/// The nodes require logins: see [`ROOT_PASSWORD`]. They are set to unequal numbers of cores, unless the environment
+/// has `QUORATE_CORES`.
 #[derive(Clone)]
 #[must_use]
 pub struct Launcher {
@@ -19,13 +23,15 @@ pub struct Launcher {
 impl Launcher {
     /// The nodes run this `quorate` binary.
     pub fn new(program: impl AsRef<Path>) -> Launcher {
-        Launcher { count: 3, options: Options { program: program.as_ref().to_owned(), ..Options::default() } }
+        let options =
+            Options { program: program.as_ref().to_owned(), has_logins: true, ..Options::default() };
+        Launcher { count: 3, options }
     }
 
     /// The nodes run etcd, for comparisons. It does not print when it is ready, so use [`Launcher::prepare`]. Only the
     /// options for nodes, directory, addresses, flags and disks work with it.
     pub fn etcd(program: impl AsRef<Path>) -> Launcher {
-        let mut launcher = Launcher::new(program);
+        let mut launcher = Launcher::new(program).without_logins();
         launcher.options.is_etcd = true;
         launcher
     }
@@ -66,9 +72,9 @@ impl Launcher {
         self
     }
 
-    /// Turns on access control. At first, `root` is the only user.
-    pub fn users(mut self, root_password: &str) -> Launcher {
-        self.options.root_password = Some(root_password.to_owned());
+    /// Turns off access control: for comparisons with other systems, and for clients that cannot log in.
+    pub fn without_logins(mut self) -> Launcher {
+        self.options.has_logins = false;
         self
     }
 

@@ -23,7 +23,7 @@ pub use clock::ClockOffsets;
 pub use cluster::Cluster;
 pub use disk::SmallDisk;
 pub use interrupt::enable_ctrl_c_for_children;
-pub use launcher::Launcher;
+pub use launcher::{Launcher, ROOT_PASSWORD};
 pub use node::Node;
 pub use ports::{Addresses, free_address, free_port, free_ports};
 pub use postgres::postgres_database;

@@ -1,6 +1,7 @@
 //! What the nodes of one cluster share: its options, and the files that these need.
 
 use crate::clock;
+use crate::launcher::ROOT_PASSWORD;
 use crate::links::Links;
 use crate::ports::Addresses;
 use crate::process::succeed;
@@ -28,7 +29,7 @@ pub(crate) struct Options {
     pub(crate) flags: Vec<String>,
     pub(crate) config: String,
     pub(crate) has_tls: bool,
-    pub(crate) root_password: Option<String>,
+    pub(crate) has_logins: bool,
     pub(crate) has_cuttable_links: bool,
     pub(crate) has_movable_clocks: bool,
     pub(crate) disk_len_bytes: Option<u64>,
@@ -52,12 +53,12 @@ impl Setup {
             temporary.insert(created).path().to_owned()
         });
         fs::create_dir_all(&dir).expect("the directory can be created");
-        let write = |name, text| fs::write(dir.join(name), text).expect("the directory is writable");
+        let write = |name, text: &str| fs::write(dir.join(name), text).expect("the directory is writable");
         if !options.config.is_empty() {
             write(CONFIG_FILE, &options.config);
         }
-        if let Some(password) = &options.root_password {
-            write(PASSWORD_FILE, password);
+        if options.has_logins {
+            write(PASSWORD_FILE, ROOT_PASSWORD);
         }
         if options.has_tls {
             // All nodes are on loopback, so one certificate fits them all.
@@ -87,7 +88,7 @@ impl Setup {
         if !self.options.config.is_empty() {
             command.arg("--config").arg(self.dir.join(CONFIG_FILE));
         }
-        if self.options.root_password.is_some() {
+        if self.options.has_logins {
             command.arg("--initial-root-password-file").arg(self.dir.join(PASSWORD_FILE));
             // The default cost makes each login slow on purpose.
             command.args(["--bcrypt-cost", "4"]);
@@ -111,8 +112,8 @@ impl Setup {
         if self.options.has_tls {
             command.arg("--cacert").arg(self.ca_file());
         }
-        if let Some(password) = &self.options.root_password {
-            command.args(["--user", &format!("root:{password}")]);
+        if self.options.has_logins {
+            command.args(["--user", &format!("root:{ROOT_PASSWORD}")]);
         }
         succeed(&mut command)
     }

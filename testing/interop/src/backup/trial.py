@@ -89,7 +89,7 @@ def start_s3(name):
 
 class Cluster(launcher.Cluster):
     def __init__(self, token, count=3, flags=(), restore=()):
-        super().__init__(options.quorate, token, count, ["--cluster-token", token, *flags])
+        super().__init__(options.quorate, token, count, ["--cluster-token", token, *flags], logins=False)
         stack.callback(self.close)
         self.endpoints = [node.endpoint for node in self.nodes]
         for node in self.nodes:

@@ -75,7 +75,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let _ = fs::remove_dir_all(&data);
     fs::create_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
     let mut lab = Process::start(lab.args(["up", "--lab", "--port", port]).env("TMPDIR", &data), &log);
-    let single = Launcher::new(&binary).nodes(1).dir(data.join("single")).config(KEYSPACES).start();
+    let single =
+        Launcher::new(&binary).without_logins().nodes(1).dir(data.join("single")).config(KEYSPACES).start();
     lab.wait_for("The lab is ready");
     let urls = [format!("http://{address}/"), format!("http://{}", single.endpoints())];
     let done = libraries.node(&root.join("testing/interop/src/console/browser.js"), &urls)?;

@@ -69,8 +69,11 @@ impl Stage<'_> {
     /// What failed.
     pub(super) fn set(&self, scene: Scene) -> Result<Vec<Node>, String> {
         empty_dir(&self.data)?;
-        let launcher =
-            Launcher::new(self.binary).nodes(MEMBERS).dir(&self.data).flags(&["--cluster-token", "xtask"]);
+        let launcher = Launcher::new(self.binary)
+            .without_logins()
+            .nodes(MEMBERS)
+            .dir(&self.data)
+            .flags(&["--cluster-token", "xtask"]);
         let tls = self.certificates.map(Certificates::of_a_node).unwrap_or_default();
         let mut cluster = launcher.flags(&USERS).flags(&TIMEOUT).flags(&tls).prepare();
         cluster[0].addresses.client = ADDRESS.to_owned();

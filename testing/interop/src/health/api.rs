@@ -10,7 +10,7 @@ use quorate_resp::Reply;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-pub const PASSWORD: &str = "secret";
+pub const PASSWORD: &str = quorate_processes::ROOT_PASSWORD;
 const TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub const BODY_LEN_MAX_BYTES: usize = 4 << 20;

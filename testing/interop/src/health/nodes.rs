@@ -77,9 +77,9 @@ impl Setup {
             launcher = launcher.movable_clocks();
         }
         if self.is_secure {
-            launcher.users(PASSWORD).flags(&["--peer-auto-tls"])
+            launcher.flags(&["--peer-auto-tls"])
         } else {
-            launcher.flags(&["--trust-peer-network"])
+            launcher.without_logins().flags(&["--trust-peer-network"])
         }
     }
 }

@@ -75,7 +75,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         ),
     )
     .map_err(|error| error.to_string())?;
-    let launcher = Launcher::new(&binary).dir(data.join("nodes"));
+    let launcher = Launcher::new(&binary).without_logins().dir(data.join("nodes"));
     let cluster = launcher.flags(&["--saga-credentials", &credentials.to_string_lossy()]).start();
     let nodes = Supervisor::start(cluster, DOWNTIME);
     let database = postgres_database().ok_or("PostgreSQL is not installed")?;

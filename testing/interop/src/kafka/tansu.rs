@@ -33,7 +33,7 @@ pub(super) fn run(root: &Path, binary: &Path) -> Result<(), String> {
     packages::need(&["postgresql"])?;
     let data = dir.join("data");
     empty_dir(&data)?;
-    let cluster = Launcher::new(binary).dir(data.join("nodes")).start();
+    let cluster = Launcher::new(binary).without_logins().dir(data.join("nodes")).start();
     let database = postgres_database().ok_or("PostgreSQL is not installed")?;
     let binary = std::path::absolute(binary).map_err(|error| error.to_string())?;
     let mut scenario = launcher::python(root, libraries.python());

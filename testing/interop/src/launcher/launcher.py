@@ -69,11 +69,14 @@ class Node:
 
 
 class Cluster:
-    """Nodes with data and logs in `directory`. They are not started yet, and get the present environment."""
+    """Nodes with data and logs in `directory`. They are not started yet, and get the present environment.
 
-    def __init__(self, program, directory, nodes=3, flags=(), config="", tls=False, root_password=None):
+    With `logins`, the only user is `root` with the password `pw`.
+    """
+
+    def __init__(self, program, directory, nodes=3, flags=(), config="", tls=False, logins=True):
         self.launcher = Launcher()
-        options = dict(nodes=nodes, flags=list(map(str, flags)), config=config, tls=tls, root_password=root_password)
+        options = dict(nodes=nodes, flags=list(map(str, flags)), config=config, tls=tls, logins=logins)
         prepared = self.launcher.request("prepare", program=program, dir=directory, **options)
         self.ca_file = prepared["ca_file"]
         self.nodes = [Node(self.launcher, at, description) for at, description in enumerate(prepared["nodes"])]

@@ -56,8 +56,8 @@ fn launcher(request: &Value) -> Launcher {
     if request["tls"] == true {
         launcher = launcher.tls();
     }
-    if let Some(password) = request["root_password"].as_str() {
-        launcher = launcher.users(password);
+    if request["logins"] == false {
+        launcher = launcher.without_logins();
     }
     launcher
 }

@@ -66,7 +66,7 @@ class Cluster(contextlib.ExitStack):
 
     def start(self, settings, nodes=3):
         config = f'[[keyspace]]\nname = "data"\nlevel = "linearizable"\ndata = "redis"\n{settings}'
-        self.launched = launcher.Cluster(self.quorate, self.name, nodes, flags=self.flags, config=config)
+        self.launched = launcher.Cluster(self.quorate, self.name, nodes, flags=self.flags, config=config, logins=False)
         self.callback(self.launched.close)
         self.launched.start_all()
         # A trial removes the nodes that it has killed from this copy.

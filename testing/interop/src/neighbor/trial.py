@@ -97,7 +97,7 @@ def run_victim(nodes, results):
 class Trial:
     def __init__(self):
         flags = ["--memory-limit", f"{MEMORY_MIB * 3 // 4}mb"]
-        self.cluster = launcher.Cluster(OPTIONS.program, "nodes", 1 if OPTIONS.smoke else 3, flags, root_password="pw")
+        self.cluster = launcher.Cluster(OPTIONS.program, "nodes", 1 if OPTIONS.smoke else 3, flags)
         atexit.register(self.cluster.close)
         self.cluster.start_all()
         self.nodes = self.cluster.nodes

@@ -9,7 +9,6 @@ import contextlib
 import json
 import random
 import re
-import secrets
 import shutil
 import ssl
 import subprocess
@@ -131,9 +130,9 @@ def prepare(url, headers={}):
     call(f"{url}/v1/limits/api", {"descriptors": rules}, headers, "PUT")
 
 
-def start_node(password):
+def start_node():
     """Returns the address of the node. Its authority is in `ca.pem`."""
-    cluster = launcher.Cluster(options.quorate, "node", nodes=1, tls=True, root_password=password)
+    cluster = launcher.Cluster(options.quorate, "node", nodes=1, tls=True)
     stack.callback(cluster.close)
     cluster.start_all()
     shutil.copy(cluster.ca_file, "ca.pem")
@@ -141,8 +140,8 @@ def start_node(password):
 
 
 def main():
-    password = secrets.token_hex(32)
-    address = start_node(password)
+    password = "pw"
+    address = start_node()
     url = f"https://{address}"
 
     def log_in(name):

@@ -90,6 +90,7 @@ impl RedisServers {
     ) -> Result<Self, String> {
         empty_dir(dir)?;
         let cluster = Launcher::new(binary)
+            .without_logins()
             .nodes(nodes)
             .dir(dir)
             .config(KEYSPACE)

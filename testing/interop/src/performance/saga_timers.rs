@@ -61,7 +61,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let binary = binary.map_or_else(|| xtask::binary::build_optimized(root, "release"), Ok)?;
     let dir = root.join("target/saga-timers");
     empty_dir(&dir)?;
-    let cluster = Launcher::new(binary).dir(&dir).start();
+    let cluster = Launcher::new(binary).without_logins().dir(&dir).start();
     let addresses = std::array::from_fn(|at| cluster[at].addresses.client.clone());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

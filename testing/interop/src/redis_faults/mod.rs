@@ -19,8 +19,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 fn start(quorate: &Path, dir: &Path, config: &str) -> Result<Cluster, String> {
     // Outside of loopback, the members would need a secret.
     let flags = ["--cluster-token", "faults", "--trust-peer-network"];
-    let mut nodes =
-        network::prepare(Launcher::new(quorate).nodes(MEMBERS).dir(dir).config(config).flags(&flags));
+    let mut nodes = network::prepare(
+        Launcher::new(quorate).without_logins().nodes(MEMBERS).dir(dir).config(config).flags(&flags),
+    );
     nodes.spawn_all();
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -50,7 +50,7 @@ pub struct Setup {
 impl Setup {
     /// A cluster in `dir` with these declarations of keyspaces.
     pub fn new(binary: &Path, dir: &Path, keyspaces: &str, flags: &[&str]) -> Setup {
-        let launcher = Launcher::new(binary).dir(dir).config(TIMING).config(keyspaces);
+        let launcher = Launcher::new(binary).without_logins().dir(dir).config(TIMING).config(keyspaces);
         Setup { launcher: launcher.flags(&["--cluster-token", "soak"]).flags(flags), dir: dir.to_owned() }
     }
 

@@ -50,7 +50,7 @@ class Cluster(launcher.Cluster):
                 certificate(name)
             flags = "--cert-file node.pem --key-file node.key --trusted-ca-file ca.pem --client-cert-auth".split()
             self.tls = "--cacert ca.pem --cert root.pem --key root.key".split()
-        super().__init__(QUORATE, "nodes", flags=flags, root_password="pw")
+        super().__init__(QUORATE, "nodes", flags=flags)
         atexit.register(self.close)
         self.start_all()
         self.redis = [node.redis_port for node in self.nodes]
