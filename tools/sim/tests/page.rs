@@ -18,6 +18,7 @@ fn scenario() -> Scenario {
         format: 1,
         note: HOSTILE.to_owned(),
         bug: Some(HOSTILE.to_owned()),
+        reaches: None,
         protocol: None,
         liars: Vec::new(),
         nodes: 3,

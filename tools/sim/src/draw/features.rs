@@ -125,7 +125,8 @@ pub(super) fn draw(seed: u64, mut options: DrawOptions) -> Scenario {
     let mut scenario = super::draw_plain(seed, &options);
 
     // Jobs come after all faults, because they are requested just before those.
-    let additions: [(Feature, fn(u64, &mut Scenario)); 5] = [
+    type Add = fn(u64, &mut Scenario);
+    let additions: [(Feature, Add); 5] = [
         (Feature::Repair, repair::add),
         (Feature::Recover, repair::lose_two),
         (Feature::Healing, healing::add),

@@ -228,18 +228,18 @@ fn errors_name_the_line_and_the_mistake() {
     };
     check("format = 1", "format = 2", &["line 1", "format 1, not 2"]);
     check("format = 1", "form = 1", &["format"]);
-    check("nodes = 3", "nodes = 0", &["line 6", "`nodes`", "between 1"]);
+    check("nodes = 3", "nodes = 0", &["line 7", "`nodes`", "between 1"]);
     check("nodes = 3", "nodes = 9000000000", &["`nodes`"]);
-    check("nodes = 3", "nods = 3", &["line 6", "nods"]);
+    check("nodes = 3", "nods = 3", &["line 7", "nods"]);
     check("vote-twice", "vote-thrice", &["vote-thrice", "--list"]);
-    check("core = [1, 3]", "core = [1]", &["line 10", "quorum", "at least 2"]);
+    check("core = [1, 3]", "core = [1]", &["line 11", "quorum", "at least 2"]);
     check("core = [1, 3]", "core = [1, 1, 2]", &["node 1 is named twice"]);
     check("core = [1, 3]", "core = [1, 4]", &["no node 4"]);
-    check("[[1, 2], [2, 1]]", "[[1, 2], [2, 2]]", &["line 12", "fault 0", "itself"]);
+    check("[[1, 2], [2, 1]]", "[[1, 2], [2, 2]]", &["line 13", "fault 0", "itself"]);
     check("[[1, 2], [2, 1]]", "[]", &["fault 0", "no link"]);
-    check("{ node = 2 }", "{ node = 4 }", &["line 13", "fault 1", "no node 4"]);
+    check("{ node = 2 }", "{ node = 4 }", &["line 14", "fault 1", "no node 4"]);
     check("\"leader\"", "\"boss\"", &["boss"]);
-    check("after_effects = 4", "after_effect = 4", &["line 16", "fault 4", "`after_effect`"]);
+    check("after_effects = 4", "after_effect = 4", &["line 17", "fault 4", "`after_effect`"]);
     check("fault = \"pause\"", "fault = \"hang\"", &["hang"]);
     check("target = { node = 2 }, place = 0", "target = { node = 3 }, place = 0", &["fault 11", "core"]);
     check(
