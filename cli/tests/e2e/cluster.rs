@@ -1,6 +1,6 @@
 //! Clusters of the tested binary, with the parts that need a client.
 
-use crate::process::{POLL_INTERVAL, TIMEOUT, Turn, survey, take_turn, wait_until};
+use crate::process::{POLL_INTERVAL, TIMEOUT, Turn, quorate, survey, take_turn, wait_until, without_login};
 use quorate_client::{Client, Config, Routing, User};
 use quorate_health::status::KeyspaceStatus;
 use quorate_processes::{Launcher, ROOT_PASSWORD};
@@ -8,6 +8,7 @@ use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
+use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -88,9 +89,15 @@ impl Cluster {
         &self[at].addresses.client
     }
 
+    /// The binary. It logs in as `root` only if this cluster has logins.
+    pub fn command(&self) -> Command {
+        if self.has_logins() { quorate() } else { without_login() }
+    }
+
     /// A client that takes turns among some nodes.
     pub fn client(&self, nodes: &[usize], timeout: Duration) -> Client {
         let mut config = config_as_root(nodes.iter().map(|at| self.endpoint(*at)));
+        config.user = config.user.filter(|_| self.has_logins());
         config.routing = Routing::RoundRobin;
         config.timeout = timeout;
         Client::connect(config).unwrap()

@@ -52,7 +52,7 @@ fn a_leaderboard_with_shards_gets_each_score_once_through_a_split_and_a_killed_n
     // The consumer begins with the node that dies.
     let nodes = [2, 1, 0].map(|at| cluster[at].addresses.redis.clone()).join(",");
     let line = format!(
-        "service consume redis://{nodes} --to redis://{nodes}/1 --stream scores --name ranks --dead-letters bad --until-end \
+        "service consume redis://root:pw@{nodes} --to redis://root:pw@{nodes}/1 --stream scores --name ranks --dead-letters bad --until-end \
          LB.ADD weekly {{value.score}} {{value.player}}"
     );
     let consumer = start(&line.split(' ').collect::<Vec<_>>(), &dir.path().join("log"));
@@ -113,7 +113,11 @@ fn one_relay_starts_a_saga_for_each_order() {
     ));
 
     // Nothing listens at the first address.
-    let to = format!("http://{},{}/v1/sagas/order?id={{aggregateid}}", free_address(), cluster.endpoint(0));
+    let to = format!(
+        "http://root:pw@{},{}/v1/sagas/order?id={{aggregateid}}",
+        free_address(),
+        cluster.endpoint(0)
+    );
     let relayed = run(&["service", "relay", &database, "--type", "Placed", "--to", &to, "--until-empty"]);
     assert!(relayed.status.success(), "{relayed:?}");
     assert!(web.send("GET /v1/sagas/o7", "").body.contains(r#""input":{"amount":30}"#));
@@ -121,7 +125,7 @@ fn one_relay_starts_a_saga_for_each_order() {
     assert_eq!(sql("SELECT type FROM outbox"), b"Shipped\n");
 
     // The other event takes the way through a stream.
-    let redis = format!("redis://{}", cluster[0].addresses.redis);
+    let redis = format!("redis://root:pw@{}", cluster[0].addresses.redis);
     let relay = ["service", "relay", &database, "--to", &redis, "--stream", "events", "--until-empty"];
     assert!(!run(&relay).status.success(), "it would also take the events of the first relay");
     assert!(run(&[&relay[..], &["--type", "Shipped"]].concat()).status.success());

@@ -7,11 +7,16 @@ use std::process::{Child, Command, Stdio};
 /// One client of a cluster.
 pub struct Etcdctl {
     endpoints: String,
+    login: &'static [&'static str],
 }
 
 impl Etcdctl {
     pub fn new(endpoints: String) -> Self {
-        Etcdctl { endpoints }
+        Etcdctl { endpoints, login: &[] }
+    }
+
+    pub fn as_root(endpoints: String) -> Self {
+        Etcdctl { endpoints, login: &["--user", "root:pw"] }
     }
 
     pub fn is_installed() -> bool {
@@ -34,7 +39,8 @@ impl Etcdctl {
         let mut command = Command::new("etcdctl");
         command
             .env("ETCDCTL_API", "3")
-            .args(["--endpoints", &self.endpoints, "--user", "root:pw"])
+            .args(["--endpoints", &self.endpoints])
+            .args(self.login)
             .args(arguments);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
@@ -67,7 +73,7 @@ fn etcdctl_works_as_with_etcd() {
         return;
     }
     let cluster = Cluster::start(&steady());
-    let etcdctl = Etcdctl::new(cluster.endpoints());
+    let etcdctl = Etcdctl::as_root(cluster.endpoints());
     keys(&etcdctl);
     transactions(&etcdctl);
     watches(&etcdctl);

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, launcher, redis_as_root};
 use crate::history::{History, RECORDED};
-use crate::process::{TIMEOUT, run};
+use crate::process::{TIMEOUT, without_login};
 use quorate_client::pb::RangeRequest;
 use quorate_client::{Client, Keys};
 use quorate_processes::SmallDisk;
@@ -27,7 +27,9 @@ fn start_with_small(subdir: &str) -> Option<Cluster> {
     if !SmallDisk::is_possible_or_skip() {
         return None;
     }
-    let mut cluster = Cluster::prepare(&launcher().nodes(1).small_disks((DISK_LEN_MIB as u64) << 20));
+    // A node whose log has failed cannot confirm a password.
+    let mut cluster =
+        Cluster::prepare(&launcher().without_logins().nodes(1).small_disks((DISK_LEN_MIB as u64) << 20));
     let node = &mut cluster[0];
     node.disk().occupy((BALLAST_LEN_MIB as u64) << 20);
     node.data = node.disk().path().with_file_name("large-disk");
@@ -89,7 +91,7 @@ async fn a_full_disk_under_the_log_stops_writes_and_loses_nothing() {
     let request =
         RangeRequest { key: format!("{RECORDED}000000").into(), serializable: true, ..Default::default() };
     assert_eq!(cluster.client(&[0], TIMEOUT).range(request).await.unwrap().count, 1);
-    let status = run(&["status", "--endpoints", cluster.endpoint(0)]);
+    let status = without_login().args(["status", "--endpoints", cluster.endpoint(0)]).output().unwrap();
     assert_eq!(status.status.code(), Some(1), "{status:?}");
     let failure = String::from_utf8(status.stdout).unwrap();
     assert!(failure.contains("has stopped serving requests"), "{failure}");

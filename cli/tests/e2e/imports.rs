@@ -1,7 +1,7 @@
 //! `quorate import` copies a running Redis or etcd, follows its changes, and ends with everything that the source has.
 
 use crate::cluster::{Cluster, launcher, redis_as_root};
-use crate::process::{run, start, take_turn, wait_until};
+use crate::process::{run, start, take_turn, wait_until, without_login};
 use crate::redis_files::{fill, redis, send_request};
 use quorate_processes::Addresses;
 use quorate_redis_oracle::{Connection, Server};
@@ -129,7 +129,8 @@ fn a_file_with_pending_entries_is_loaded_into_another_server() {
     let pending = send_request(&mut other, "XPENDING s g");
     send_request(&mut other, "DEL s");
     let file = dir.path().join("other.rdb");
-    assert!(run(&["import", file.to_str().unwrap(), "--to", &server.address().to_string()]).status.success());
+    let import = ["import", file.to_str().unwrap(), "--to", &server.address().to_string()];
+    assert!(without_login().args(import).status().unwrap().success());
     assert_eq!(send_request(&mut other, "XPENDING s g"), pending);
 }
 
@@ -290,7 +291,7 @@ fn etcd_is_imported_while_it_changes() {
     for number in 0..5 {
         kv(&from, &["put", &format!("key/{number}"), "first"]);
     }
-    let url = format!("etcd://{from}");
+    let url = format!("etcd://root:pw@{from}");
     let import = ["import", &url, "--to", &to, "--follow"];
     let mut import = start(&import, &dir.path().join("import.log"));
     import.wait_for("copied 5 keys");

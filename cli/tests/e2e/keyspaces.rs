@@ -17,6 +17,7 @@ fn answered(cluster: &Cluster, line: &str, input: &str, code: i32, expect: &str)
         // Only a terminal can answer.
         command = std::process::Command::new("script");
         command.args(["-qec", &format!("'{}' {arguments}", env!("CARGO_BIN_EXE_quorate")), "/dev/null"]);
+        command.env("QUORATE_USER", "root:pw");
     }
     let mut child =
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();

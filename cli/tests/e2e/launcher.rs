@@ -31,7 +31,7 @@ fn a_cluster_requires_a_login() {
     assert!(matches!(&reply, Reply::Error(text) if text.starts_with(b"NOAUTH")), "{reply:?}");
 
     cluster.run("user disable --yes");
-    assert_eq!(redis.send_request(&["PING".into()]), Reply::Simple("PONG".into()));
+    assert_eq!(redis.send_request(&["PING".into()]), Reply::Status("PONG".into()));
 }
 
 #[test]

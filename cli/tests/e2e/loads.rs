@@ -306,7 +306,7 @@ async fn each_source_finds_a_key_that_was_dropped_doubled_or_misplaced() {
         format!("backup restore default --from {base}/bucket --as default-copy"),
         format!("import {base}/source.rdb --to {to} --replace --yes"),
         format!("import redis://{} --to {to} --replace --yes", server.address()),
-        format!("import etcd://{} --keyspace moved", cluster[0].addresses.client),
+        format!("import etcd://root:pw@{} --keyspace moved", cluster[0].addresses.client),
     ] {
         for fault in [Fault::Drop, Fault::Double, Fault::Misplace] {
             *pending.lock().unwrap() = Some(fault);

@@ -14,7 +14,7 @@ fn a_full_store_says_so_and_mends_itself() {
     let arguments =
         ["--quota-backend-bytes=100000", "--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"];
     let cluster = Cluster::start(&steady().flags(&arguments));
-    let etcdctl = Etcdctl::new(cluster.endpoints());
+    let etcdctl = Etcdctl::as_root(cluster.endpoints());
     let value = "v".repeat(20_000);
     for key in ["a", "b", "c", "d"] {
         etcdctl.check(&["put", key, &value], "OK\n");

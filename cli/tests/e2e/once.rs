@@ -71,8 +71,9 @@ async fn a_write_whose_response_is_lost_is_sent_again_and_done_once() {
 }
 
 /// Responses to `quorate kv`, in their order.
-const SESSION_OPENED: usize = 1;
-const WRITE_DONE: usize = 2;
+const LOGGED_IN: usize = 1;
+const SESSION_OPENED: usize = 2;
+const WRITE_DONE: usize = 3;
 
 /// Runs a command, and drops one of the responses to it.
 async fn run_and_lose(cluster: &Cluster, line: &str, response: usize) -> Output {
@@ -88,11 +89,11 @@ async fn run_and_lose(cluster: &Cluster, line: &str, response: usize) -> Output 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kv_put_is_done_once_whichever_response_is_lost() {
     let cluster = Cluster::start(&steady().nodes(1));
-    for response in [SESSION_OPENED, WRITE_DONE] {
+    for response in [LOGGED_IN, SESSION_OPENED, WRITE_DONE] {
         let output = run_and_lose(&cluster, "kv put k v", response).await;
         assert!(output.status.success(), "{output:?}");
     }
-    assert_eq!(cluster.client(&[0], TIMEOUT).get("k").await.unwrap().unwrap().version, 2);
+    assert_eq!(cluster.client(&[0], TIMEOUT).get("k").await.unwrap().unwrap().version, 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

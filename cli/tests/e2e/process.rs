@@ -16,9 +16,14 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The binary. It logs in as `root`, unless it gets `--user`.
 pub fn quorate() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut command = without_login();
     command.env("QUORATE_USER", format!("root:{ROOT_PASSWORD}"));
     command
+}
+
+/// The binary, for servers without users.
+pub fn without_login() -> Command {
+    Command::new(env!("CARGO_BIN_EXE_quorate"))
 }
 
 /// Runs the binary until it ends by itself.

@@ -17,8 +17,8 @@ fn a_cluster_from_written_files_is_examined() {
     let written = run(&[&["init", "--dir", &path("")], &HOSTS[..]].concat());
     assert!(written.status.success(), "{written:?}");
 
-    // The cluster token comes from the files.
-    let mut cluster = Cluster::prepare(&Launcher::new(env!("CARGO_BIN_EXE_quorate")));
+    // The cluster token and the logins come from the files.
+    let mut cluster = Cluster::prepare(&Launcher::new(env!("CARGO_BIN_EXE_quorate")).without_logins());
     for node in cluster.iter_mut() {
         // The files are not where the configuration expects them, and the usual ports may be in use.
         let files = dir.path().join(&node.name);

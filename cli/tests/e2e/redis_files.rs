@@ -231,7 +231,7 @@ fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
 /// Saves what a node sends after `SYNC`.
 fn fetch_dump(node: &quorate_processes::Node, dir: &Path) -> String {
     let path = format!("{}/{}.rdb", dir.display(), node.name);
-    let url = format!("redis://{}", node.addresses.redis);
+    let url = format!("redis://root:pw@{}", node.addresses.redis);
     let output = std::process::Command::new("redis-cli").args(["-u", &url, "--rdb", &path]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     path

@@ -2,13 +2,13 @@
 
 use crate::cluster::{Cluster, launcher, secured};
 use crate::keyspaces::expect;
-use crate::process::{quorate, run, survey, wait_until};
+use crate::process::{run, survey, wait_until};
 use quorate_health::{NodeState, ShardHealth};
 
 /// Runs a command without input, and checks how it ends.
 fn check(cluster: &Cluster, line: &str, code: i32, expect: &str) {
     let output =
-        quorate().args(line.split(' ')).args(["--endpoints", &cluster.endpoints()]).output().unwrap();
+        cluster.command().args(line.split(' ')).args(["--endpoints", &cluster.endpoints()]).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.code() == Some(code) && text.contains(expect), "{line}: {}\n{text}", output.status);
 }
@@ -127,8 +127,11 @@ fn partial_backup(cluster: &Cluster, at: usize, keyspace: &str, expect: &str) ->
     let dir = tempfile::tempdir().unwrap();
     let whole = dir.path().join("backup");
     let partial = dir.path().join("backup.partial");
-    let output =
-        run(&["snapshot", "save", "--all", whole.to_str().unwrap(), "--endpoints", cluster.endpoint(at)]);
+    let output = cluster
+        .command()
+        .args(["snapshot", "save", "--all", whole.to_str().unwrap(), "--endpoints", cluster.endpoint(at)])
+        .output()
+        .unwrap();
     let text = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.code() == Some(1) && text.contains(expect) && !whole.exists(), "{text}");
     let note = std::fs::read_to_string(partial.join("MISSING.txt")).unwrap();
@@ -143,7 +146,8 @@ fn count(file: &[u8], value: &str) -> usize {
 #[test]
 #[ignore = "slow"]
 fn the_last_of_three_nodes_saves_its_replicas() {
-    let mut cluster = Cluster::start(&launcher());
+    // Without a majority, no node can confirm a password.
+    let mut cluster = Cluster::start(&launcher().without_logins());
     check(&cluster, "keyspace alter redis --replicas 3 --yes", 0, "altered");
     KEYS.iter().for_each(|key| expect(&cluster, 2, 0, &format!("SET {key} survivor"), "OK"));
     check(&cluster, "keyspace split redis --shards 4", 0, "has 4 shards");
@@ -168,8 +172,8 @@ fn the_last_of_three_nodes_saves_its_replicas() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("whole.rdb");
     let endpoint = cluster.endpoint(2);
-    let output =
-        run(&["snapshot", "save", file.to_str().unwrap(), "--keyspace", "whole", "--endpoints", endpoint]);
+    let save = ["snapshot", "save", file.to_str().unwrap(), "--keyspace", "whole", "--endpoints", endpoint];
+    let output = cluster.command().args(save).output().unwrap();
     assert!(file.with_extension("rdb.partial").exists(), "{output:?}");
     // The newest writes are only in its log.
     cluster[2].kill();

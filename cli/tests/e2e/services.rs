@@ -127,8 +127,8 @@ fn json_of(reply: &Reply) -> Value {
     serde_json::from_str(&reply.body).unwrap_or_default()
 }
 
-fn start(launcher: quorate_processes::Launcher) -> Cluster {
-    let cluster = Cluster::start(&launcher);
+fn start(launcher: &quorate_processes::Launcher) -> Cluster {
+    let cluster = Cluster::start(launcher);
     add_team(&cluster, "shop");
     cluster
 }
@@ -166,7 +166,7 @@ fn restore(backup: &str) -> Cluster {
 fn each_service_keeps_its_state_through_each_event() {
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().join("backup").display().to_string();
-    let mut cluster = start(steady());
+    let mut cluster = start(&steady());
     add_team(&cluster, "blog");
     let shop = Team::log_in(&cluster, "shop");
 
@@ -205,7 +205,7 @@ fn each_service_keeps_its_state_through_each_event() {
 
 #[test]
 fn the_services_of_a_team_count_for_its_quota() {
-    let cluster = start(steady().nodes(1));
+    let cluster = start(&steady().nodes(1));
     let shop = Team::log_in(&cluster, "shop");
     assert_eq!(shop.send("PUT /v1/sagas/definitions/approval", "a", APPROVAL).status, 200);
     let input = json!("x".repeat(50_000)).to_string();
@@ -222,7 +222,7 @@ fn the_services_of_a_team_count_for_its_quota() {
 #[test]
 #[ignore = "slow"]
 fn a_copy_in_the_place_of_a_home_parks_its_sagas_and_so_does_the_return_of_the_original() {
-    let cluster = start(steady().nodes(1));
+    let cluster = start(&steady().nodes(1));
     let shop = Team::log_in(&cluster, "shop");
     assert_eq!(shop.send("PUT /v1/sagas/definitions/approval", "a", APPROVAL).status, 200);
     assert_eq!(shop.send("POST /v1/sagas/approval?id=a", "a", "").status, 202);

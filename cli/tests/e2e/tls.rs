@@ -22,7 +22,7 @@ impl Secured {
         let peers = Authority::new(dir.path(), "peers");
         let certificate = CertificateOptions::default();
         let mutual = ["--client-cert-auth", "--peer-cert-allowed-cn", certificate.common_name];
-        let mut cluster = Cluster::prepare(&steady().flags(&mutual));
+        let mut cluster = Cluster::prepare(&steady().without_logins().flags(&mutual));
         for node in cluster.iter_mut() {
             for (prefix, authority) in [("--", &clients), ("--peer-", &peers)] {
                 let Identity { cert, key } = authority.issue(&node.name, &certificate);
@@ -42,7 +42,7 @@ impl Secured {
         let mut all: Vec<&str> = arguments.to_vec();
         all.extend(["--endpoints", &endpoints]);
         all.extend(options.iter().map(String::as_str));
-        run(&all)
+        self.cluster.command().args(all).output().unwrap()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, steady};
 use crate::etcdctl::Etcdctl;
-use crate::process::{Process, free_address, quorate, run, take_turn};
+use crate::process::{Process, free_address, quorate, run, take_turn, without_login};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -94,7 +94,7 @@ fn all_commands_use_sockets_with_tls() {
     };
     assert_eq!(redis.all_for(b"SET color red\r\nQUIT\r\n"), b"+OK\r\n+OK\r\n");
     let in_dir = |line: &str| {
-        let mut command = quorate();
+        let mut command = without_login();
         command.current_dir(&dir).args(line.split(' '));
         command
     };
@@ -125,7 +125,8 @@ fn all_commands_use_sockets_with_tls() {
 #[test]
 fn clients_of_a_socket_get_no_redirects() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::prepare(&steady().nodes(2).flags(&["--redis-followers", "redirect"]));
+    let mut cluster =
+        Cluster::prepare(&steady().without_logins().nodes(2).flags(&["--redis-followers", "redirect"]));
     for node in cluster.iter_mut() {
         node.addresses.redis += &format!(",unix://{}/{}", dir.path().display(), node.name);
     }

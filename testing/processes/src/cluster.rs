@@ -96,6 +96,11 @@ impl Cluster {
         self.iter().filter_map(Node::pid).collect()
     }
 
+    /// Whether its clients have to log in.
+    pub fn has_logins(&self) -> bool {
+        self.setup.options.has_logins
+    }
+
     /// The certificate of the authority, if the cluster has TLS.
     pub fn ca_file(&self) -> PathBuf {
         self.setup.ca_file()

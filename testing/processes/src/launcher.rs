@@ -5,13 +5,10 @@ use crate::ports::Addresses;
 use crate::setup::{Options, Setup};
 use std::path::Path;
 
-/// The password of `root`, who is the only user at first.
-pub const ROOT_PASSWORD: &str = "pw";
-
 /// Describes a cluster, and starts it.
 ///
 /// By default, it has three nodes on free ports of loopback, and a temporary directory that is deleted with it.
-/// The nodes require logins: see [`ROOT_PASSWORD`]. They are set to unequal numbers of cores, unless the environment
+/// The nodes require logins: see [`crate::ROOT_PASSWORD`]. They are set to unequal numbers of cores, unless the environment
 /// has `QUORATE_CORES`.
 #[derive(Clone)]
 #[must_use]

@@ -1,7 +1,6 @@
 //! What the nodes of one cluster share: its options, and the files that these need.
 
 use crate::clock;
-use crate::launcher::ROOT_PASSWORD;
 use crate::links::Links;
 use crate::ports::Addresses;
 use crate::process::succeed;
@@ -12,6 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tempfile::TempDir;
 
+/// The password of `root`, who is the only user at first.
+pub const ROOT_PASSWORD: &str = "pw";
 const CONFIG_FILE: &str = "quorate.toml";
 const PASSWORD_FILE: &str = "root-password";
 /// It only ends a test that fails, so it suffices on a busy machine.
