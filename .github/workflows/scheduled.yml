@@ -30,6 +30,7 @@ jobs:
           - gameday --all --part 6/8
           - gameday --all --part 7/8
           - gameday --all --part 8/8
+          - gameday --minutes 60
           - trial backup
           - compat chaos-clients
           - compat chart
@@ -39,7 +40,6 @@ jobs:
           - compat etcd-suite
           - bench gateway-speed
           - trial health
-          - trial health --quiet-for 10m
           - compat kafka
           - compat kafka --tansu
           - compat openapi
@@ -63,10 +63,9 @@ jobs:
           - bench saga-timers
           - bench saga-timers --backlog
           - trial shop
-          - trial soak --minutes 60
-          - trial teams programs
-          - trial teams flood
-          - trial teams idle
+          - trial bounds
+          - bench teams flood
+          - bench teams idle
           - compat upgrade
           - trial doc-commands
     runs-on: ubuntu-24.04

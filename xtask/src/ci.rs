@@ -40,7 +40,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     report.step("install", || installation.join().map_err(|_| "it has panicked".to_owned()))?;
     report.step("clients", || ci.check_clients(is_full))?;
     report.step("shop", || ci.trial("shop", &[]))?;
-    report.step("soak", || ci.trial("soak", &["--smoke"]))?;
+    report.step("bounds", || ci.trial("bounds", &[]))?;
     report.step("clippy", || test_build.finish(ExitStatus::success))?;
 
     // `cargo doc` would check all dependencies once more.

@@ -101,6 +101,10 @@ pub const BENCH: &[Trial] = &[
         name: "split-speed",
         about: "measure the CPU time of one shard with `replicas`, and how long a split of `--shard-mib 1024` delays requests",
     },
+    Trial {
+        name: "teams",
+        about: "measure the latency of one team while another one floods (`flood`), or what idle keyspaces cost (`idle`)",
+    },
 ];
 
 /// Trials of one feature, which need a cluster of their own.
@@ -108,6 +112,10 @@ pub const TRIAL: &[Trial] = &[
     Trial {
         name: "backup",
         about: "back up transfers to an S3 server while it and the nodes are killed, and restore them; `--only speed` measures the cost",
+    },
+    Trial {
+        name: "bounds",
+        about: "check with small files and buffers that disk space is freed, caches evict, and members catch up",
     },
     Trial {
         name: "console",
@@ -127,11 +135,11 @@ pub const TRIAL: &[Trial] = &[
     },
     Trial {
         name: "health",
-        about: "cause faults on real clusters, and check their findings; `--quiet-for 10m` expects none under load and in a rolling restart",
+        about: "cause each finding on a cluster that is made for it, and measure how soon it appears and ends",
     },
     Trial {
         name: "jobs",
-        about: "interrupt each kind of job in each phase, measure conversions, imports and restores, and run Patroni and Kubernetes through them; `--only` runs one part",
+        about: "interrupt each kind of job in each phase, measure conversions, imports and restores, and move Kubernetes in from etcd; `--only` runs one part",
     },
     Trial {
         name: "neighbor",
@@ -140,14 +148,6 @@ pub const TRIAL: &[Trial] = &[
     Trial {
         name: "shop",
         about: "run the example shop in both styles while services and a node are killed, and after a restore; then audit it",
-    },
-    Trial {
-        name: "soak",
-        about: "load three nodes for `--minutes N`, and check that nothing keeps growing; `--smoke` runs short checks with small files",
-    },
-    Trial {
-        name: "teams",
-        about: "run unchanged programs of two teams (`programs`), flood one keyspace (`flood`), or measure 100 idle keyspaces (`idle`)",
     },
 ];
 

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod backup;
+mod bounds;
 mod chaos_clients;
 mod chart;
 mod cluster;
@@ -39,7 +40,6 @@ mod redis_packages;
 mod redis_smoke;
 mod redis_suite;
 mod shop;
-mod soak;
 mod splits;
 mod teams;
 mod upgrade;
@@ -53,6 +53,7 @@ type Run = fn(&Path, &[String]) -> Result<(), String>;
 /// `xtask help` describes each.
 const COMMANDS: [(&str, Run); 32] = [
     ("backup", backup::run),
+    ("bounds", bounds::run),
     ("chaos-clients", chaos_clients::run),
     ("chart", chart::run),
     ("console", console::run),
@@ -80,7 +81,6 @@ const COMMANDS: [(&str, Run); 32] = [
     ("growth", splits::growth),
     ("split-speed", splits::speed),
     ("shop", shop::run),
-    ("soak", soak::run),
     ("teams", teams::run),
     ("upgrade", upgrade::run),
     ("doc-commands", doc_commands::run),

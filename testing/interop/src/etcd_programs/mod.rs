@@ -16,6 +16,8 @@ use stage::Stage;
 use std::path::{Path, PathBuf};
 use xtask::binary;
 
+pub const VAULT: &str = "vault=2.0.1";
+
 struct Program {
     name: &'static str,
     /// Returns where it is installed.
@@ -38,7 +40,7 @@ const PROGRAMS: [Program; 5] = [
         install: |root| conda::install(root, "kubernetes=1.23.5"),
         run: kubernetes::run,
     },
-    Program { name: "vault", install: |root| conda::install(root, "vault=2.0.1"), run: vault::run },
+    Program { name: "vault", install: |root| conda::install(root, VAULT), run: vault::run },
 ];
 const SMOKE_LEN: usize = 2;
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import django.conf
 import quorate
 import redis
-from cluster import LIVE, value_of
+from cluster import LIVE, endpoints, value_of
 from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache.backends.redis import RedisCache
 from machine import DEADLINE_S, ROOT, Failed, run, until
@@ -38,8 +38,6 @@ class Application:
 
     # The mean pause of each client. With less, five nodes of a debug build need more than two cores.
     pause_s = 3
-    # Its own program, if it has one.
-    process = None
     # Whether its clients need a node that reaches a majority.
     needs_majority = True
 
@@ -48,6 +46,14 @@ class Application:
         self.name = type(self).__name__.lower()
         # Wrong responses that its clients have seen.
         self.violations = []
+        # Its own programs, by the names of their logs. None of them may end.
+        self.programs = {}
+
+    def spawn(self, name, command, **options):
+        with (self.cluster.logs / f"{name}.log").open("a") as log:
+            options = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, "text": True, **options}
+            self.programs[name] = subprocess.Popen(command, **options)
+        return self.programs[name]
 
     def connect(self, machine):
         return self.cluster.redis(self.user, machine, TIMEOUT_S)
@@ -135,7 +141,7 @@ class Sessions(Application):
 
     def connect(self, machine, timeout_s=TIMEOUT_S):
         url = f"rediss://{self.user}:{self.cluster.password_of(self.user)}@{machine.host}"
-        options = {"ssl_ca_certs": self.cluster.ca_file, "socket_timeout": timeout_s, "socket_connect_timeout": timeout_s}
+        options = {**self.cluster.redis_tls(), "socket_timeout": timeout_s, "socket_connect_timeout": timeout_s}
         return RedisCache(url, {"OPTIONS": options})
 
     def session(self, cache, key=None):
@@ -246,15 +252,20 @@ class Histories(Application):
     def __init__(self, cluster, lease_slack_s):
         super().__init__(cluster)
         login = [self.user, cluster.password_of(self.user), cluster.ca_file]
-        endpoints = [f"https://{machine.host}:2379" for machine in cluster.machines]
-        command = [os.environ["INTEROP"], "gameday", "--clients", *login, str(int(lease_slack_s * 1000)), *endpoints]
-        self.process = subprocess.Popen(command, cwd=cluster.logs, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        options = [*login, str(int(lease_slack_s * 1000)), *endpoints(cluster.machines).split(",")]
+        command = [os.environ["INTEROP_PROGRAM"], "gameday", "--clients", *options]
+        self.process = self.spawn("histories", command, cwd=cluster.logs, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def hurry(self):
-        print(file=self.process.stdin, flush=True)
+        if self.programs:
+            print(file=self.process.stdin, flush=True)
 
     def audit(self):
-        results = self.process.stdout.read()
+        """The first audit ends the histories."""
+        if not self.programs.pop("histories", None):
+            return
+
+        results, _ = self.process.communicate()
         if self.process.wait():
             yield "its program has failed"
 
@@ -282,8 +293,7 @@ class Flows(Application):
 
         login = [self.user, cluster.password_of(self.user), cluster.ca_file]
         command = ["node", Path(__file__).with_name("flows.js"), *login, *(machine.host for machine in cluster.machines)]
-        with (cluster.logs / "flows.log").open("w") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+        self.process = self.spawn(self.name, command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         threading.Thread(target=self.listen, daemon=True).start()
 
     def listen(self):
@@ -297,7 +307,7 @@ class Flows(Application):
         return machine.host
 
     def step(self, host, node, number):
-        job = f"{node}-{number}"
+        job = f"{self.user}-{node}-{number}"
         sent_at = time.monotonic()
         self.process.stdin.write(json.dumps({"host": host, "job": job}) + "\n")
         self.process.stdin.flush()
@@ -313,8 +323,10 @@ class Flows(Application):
         # BullMQ looks for the jobs of a lost worker every 30 seconds.
         with contextlib.suppress(Failed):
             until("all flows have ended", lambda: kept <= self.completed)
-        missing = kept - self.completed
-        return [f"{len(missing)} of {len(self.acknowledged)} flows have not ended"] if missing else []
+        if missing := kept - self.completed:
+            yield f"{len(missing)} of {len(self.acknowledged)} flows have not ended"
+        if foreign := [job for job in self.completed if not job.startswith(self.user)]:
+            yield f"its worker has got {foreign[0]} from another tenant"
 
 
 class Shop(Application):
@@ -328,14 +340,13 @@ class Shop(Application):
         super().__init__(cluster)
         self.variables = {
             **os.environ,
-            "QUORATE_ENDPOINTS": ",".join(f"https://{machine.host}:2379" for machine in cluster.machines),
+            "QUORATE_ENDPOINTS": endpoints(cluster.machines),
             "QUORATE_CACERT": cluster.ca_file,
             "QUORATE_USER": f"{self.user}:{cluster.password_of(self.user)}",
         }
         options = ["--dir", LIVE / "shop", "--host", "10.77.0.1"]
         self.command = [sys.executable, "-B", ROOT / "examples/shop/shop.py", *options]
-        with (cluster.logs / "shop.log").open("w") as log:
-            self.process = subprocess.Popen(self.command, env=self.variables, stdout=log, stderr=log)
+        self.spawn("shop", self.command, env=self.variables)
 
     def connect(self, machine):
         return self.url
@@ -373,31 +384,39 @@ class Client(threading.Thread):
         self.error = None
         # Ends its pause.
         self.is_due = threading.Event()
+        # It is held during a step.
+        self.turn = threading.Lock()
 
     def expects_service(self):
         return self.machine.is_in_service or self.machine.is_cut_off and not self.application.needs_majority
 
     def run(self):
-        application = self.application
         connection = None
         for number in itertools.count():
             # The first step and those after an error come soon, so that a run notices changes.
-            pause_s = application.pause_s if connection else 1
+            pause_s = self.application.pause_s if connection else 1
             self.is_due.wait(pause_s * random.uniform(0.5, 1.5))
             self.is_due.clear()
             if self.is_over.is_set():
                 return
 
-            began_at = time.monotonic()
-            try:
-                connection = connection or application.connect(self.machine)
-                application.step(connection, self.machine.name, number)
-                self.succeeded_at = began_at
-                self.failing_since = self.wronged_since = None
-            except ERRORS as error:
-                # A new connection also uses a new password.
-                connection = None
-                self.note(began_at, f"{type(error).__name__}: {error}")
+            with self.turn:
+                connection = self.step(connection, number)
+
+    def step(self, connection, number):
+        """Returns the connection for the next step."""
+        began_at = time.monotonic()
+        try:
+            connection = connection or self.application.connect(self.machine)
+            self.application.step(connection, self.machine.name, number)
+        except ERRORS as error:
+            self.note(began_at, f"{type(error).__name__}: {error}")
+            # A new connection also uses a new password.
+            return None
+
+        self.succeeded_at = began_at
+        self.failing_since = self.wronged_since = None
+        return connection
 
     def note(self, began_at, error):
         self.error = error
@@ -410,9 +429,10 @@ class Client(threading.Thread):
 class Load:
     """All clients of all applications."""
 
-    def __init__(self, cluster, lease_slack_s):
+    def __init__(self, cluster, kinds, lease_slack_s):
         self.is_over = threading.Event()
-        self.applications = [kind(cluster) for kind in APPLICATIONS]
+        self.is_paused = False
+        self.applications = [kind(cluster) for kind in kinds]
         pairs = itertools.product(self.applications, cluster.machines)
         self.clients = [Client(application, machine, self.is_over) for application, machine in pairs]
 
@@ -426,17 +446,38 @@ class Load:
 
     def __exit__(self, *_):
         self.stop()
-        for application in self.applications:
-            if application.process:
-                application.process.terminate()
-                application.process.wait()
+        for program in self.programs().values():
+            program.terminate()
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                program.wait(30)
+            program.kill()
+
+    def programs(self):
+        return {name: program for application in self.applications for name, program in application.programs.items()}
 
     def stop(self):
         self.is_over.set()
         self.wake()
-        self.histories.process.stdin.close()
         for client in self.clients:
             client.join()
+
+    def audit(self):
+        """Adds to the violations of the applications. No client may run meanwhile."""
+        for application in self.applications:
+            application.violations.extend(application.audit())
+
+    @contextlib.contextmanager
+    def paused(self):
+        """For a time without a cluster. The audits come first, so that all work of the applications has ended."""
+        with contextlib.ExitStack() as turns:
+            for client in self.clients:
+                turns.enter_context(client.turn)
+                client.failing_since = client.wronged_since = None
+            self.is_paused = True
+            turns.callback(setattr, self, "is_paused", False)
+
+            self.audit()
+            yield
 
     def wake(self):
         for client in self.clients:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import quorate
 import redis
-from machine import MEMORY_BYTES, MIB, Failed, Machine, run, until
+from machine import MEMORY_BYTES, MIB, Failed, Machine, certificate, run, until
 
 MEMBERS = 5
 # The share of `memory-limit` that the data takes on the fullest node, and the part of it that all nodes have.
@@ -31,6 +31,8 @@ quorate keyspace create pages --data redis --level sequential --quota-bytes 16mb
 quorate keyspace create sessions --data redis --level causal --local-conditions
 quorate keyspace create team --quota-bytes 100mb
 quorate keyspace create team-jobs --data redis --quota-bytes 100mb
+quorate keyspace create patroni
+quorate user create patroni:{PASSWORD} --home patroni --owner
 quorate user create shop:{PASSWORD} --role root
 quorate user create bank:{PASSWORD} --home bank --owner
 quorate user create pages:{PASSWORD} --home pages --owner
@@ -50,6 +52,10 @@ def value_of(key):
     return random.Random(key).randbytes(VALUE_BYTES)
 
 
+def endpoints(machines):
+    return ",".join(f"https://{machine.host}:2379" for machine in machines)
+
+
 class Cluster:
     """The machines, and the operator's computer with the directory from `quorate init`."""
 
@@ -64,6 +70,8 @@ class Cluster:
         self.passwords = {}
         # For each user whose keyspace was taken back: the writes between these two times are gone, and rightly so.
         self.undone = {}
+        # The applications, once they run.
+        self.load = None
 
     def __enter__(self):
         return self
@@ -113,14 +121,18 @@ class Cluster:
 
     def redis(self, user, machine=None, timeout_s=30):
         """A client of one node. It repeats no command, so that each outcome is known."""
-        login = {"username": user, "password": self.password_of(user), "ssl": True, "ssl_ca_certs": self.ca_file}
+        login = {"username": user, "password": self.password_of(user), "ssl": True, **self.redis_tls()}
         host = (machine or self.serving()[0]).host
         return redis.Redis(host, **login, protocol=2, socket_timeout=timeout_s, socket_connect_timeout=timeout_s, retry=None)
 
+    def redis_tls(self):
+        cert, key = certificate()
+        return {"ssl_ca_certs": self.ca_file, "ssl_certfile": cert, "ssl_keyfile": key}
+
     def http(self, user, machine=None, **options):
-        hosts = [machine] if machine else self.serving() or self.machines
-        endpoints = ",".join(f"https://{machine.host}:2379" for machine in hosts)
-        return quorate.Client(endpoints, user=user, password=self.password_of(user), cacert=self.ca_file, **options)
+        cert, key = certificate()
+        login = {"user": user, "password": self.password_of(user), "cacert": self.ca_file, "cert": cert, "key": key}
+        return quorate.Client(endpoints([machine] if machine else self.serving() or self.machines), **login, **options)
 
     def get(self, path, machine=None):
         with self.http("root", machine) as client:

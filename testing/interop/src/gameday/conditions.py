@@ -24,7 +24,7 @@ NODE, CLUSTER, CLIENT = "node", "cluster", "client"
 class Condition:
     apply: Callable
     subject: str = NODE
-    # The kinds of findings of which health must show one, as a regular expression.
+    # The kinds of warnings of which health must show one, as a regular expression.
     finding: str | None = None
     # The user whose own mistake this is. Its requests may fail, but health must then say so.
     culprit: str | None = None
@@ -272,7 +272,7 @@ def stale_password(cluster, machine):
     cluster.passwords["lists"] = "a-password-that-the-application-lacks"
 
 
-@condition(CLIENT, seconds=40, culprit="lists")
+@condition(CLIENT, seconds=40, culprit="lists", finding=".")
 def slow_script(cluster, machine):
     client = cluster.redis("lists", machine)
 

@@ -7,9 +7,12 @@ const [username, password, caFile, ...hosts] = process.argv.slice(2);
 const report = (event) => console.log(JSON.stringify(event));
 const logError = (error) => console.error(new Date().toISOString(), error.message);
 
+const { QUORATE_CERT, QUORATE_KEY } = process.env;
+const identity = QUORATE_CERT && { cert: readFileSync(QUORATE_CERT), key: readFileSync(QUORATE_KEY) };
+
 const producers = new Map();
 for (const host of hosts) {
-  const connection = { host, username, password, tls: { ca: readFileSync(caFile) } };
+  const connection = { host, username, password, tls: { ca: readFileSync(caFile), ...identity } };
   producers.set(host, new FlowProducer({ connection }).on('error', logError));
 
   const work = async (job) => {

@@ -50,6 +50,11 @@ def until(what, is_true, timeout_s=DEADLINE_S):
         time.sleep(0.3)
 
 
+def certificate():
+    """The files of the certificate that all clients present. Only the long form has one."""
+    return os.environ.get("QUORATE_CERT"), os.environ.get("QUORATE_KEY")
+
+
 def unit_command(path, setting):
     """A setting of a systemd unit, as a line of the shell."""
     line = re.search(rf"^{setting}=\+?(.*)", Path(path).read_text(), re.M)[1]
@@ -79,6 +84,8 @@ class Machine:
         self.etc = self.dir / "etc"
         self.disk = self.dir / "disk"
         self.memory_bytes = MEMORY_BYTES
+        # Further variables for its node and for commands.
+        self.variables = {}
         self.process = None
         self.supervisor = None
         self.should_run = False
@@ -117,7 +124,7 @@ class Machine:
         mounts = {self.etc: "/etc/quorate", self.mounted: "/var/lib/quorate", self.dir / "backups": "/var/backups/quorate"}
         setup = "".join(f"mount --bind '{source}' {target}\n" for source, target in mounts.items())
         # The variables of the operator's shell do not reach the machine.
-        environment = ["env", "-i", f"PATH={os.environ['PATH']}"]
+        environment = ["env", "-i", f"PATH={os.environ['PATH']}", *map("=".join, self.variables.items())]
         return ["ip", "netns", "exec", self.name, *environment, "sh", "-ec", f'{setup}eval "$0"', line]
 
     # The service.
@@ -223,6 +230,10 @@ class Machine:
         except OSError:
             return 0
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def count_of(self, kind):
+        """How many threads (`task`) or open files (`fd`) its node has."""
+        return len(os.listdir(f"/proc/{self.process.pid}/{kind}"))
 
     # Faults.
 

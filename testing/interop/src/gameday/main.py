@@ -5,6 +5,7 @@ examples:
   cargo xtask gameday 'killed/*'                       a row
   cargo xtask gameday --seed 7                         the seed draws a pair and the node
   cargo xtask gameday --all --part 2/8 --resume        an eighth of all pairs, without those that have run
+  cargo xtask gameday --minutes 60                     a soak test, with Kubernetes, Vault and Patroni
 """
 
 import argparse
@@ -23,7 +24,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).parents[4] / "clients/python"))
 
 from cluster import build_template
-from conditions import CLIENT, CONDITIONS
+from conditions import CLIENT, CONDITIONS, NODE
 from machine import Failed, prepare_computer
 from procedures import PROCEDURES
 from verdict import Run
@@ -31,21 +32,32 @@ from verdict import Run
 KNOWN = tomllib.loads(Path(__file__).with_name("known.toml").read_text()).get("failure", [])
 RESULTS = Path("results.json")
 MARKS = {"passed": ".", "refused": "r", "known": "k", "FAILED": "F", "FIXED": "!"}
-PAIRS = [
-    f"{condition}/{procedure}"
-    for condition, procedure in itertools.product(CONDITIONS, PROCEDURES)
+# The name of a long run in known.toml, and what it repeats by default: a crash during a job, a new member, and rest.
+LONG = "long"
+SOAK = ["killed/import-dump", "none/nothing", "disk-empty/nothing", "none/nothing"]
+
+
+def is_combined(condition, procedure):
     # A procedure adds nothing to the mistake of a client.
-    if CONDITIONS[condition].subject != CLIENT or procedure == "nothing"
-]
+    if CONDITIONS[condition].subject == CLIENT:
+        return procedure == "nothing"
+    return CONDITIONS[condition].subject != NODE or not PROCEDURES[procedure].replaces_all_nodes
+
+
+PAIRS = ["/".join(pair) for pair in itertools.product(CONDITIONS, PROCEDURES) if is_combined(*pair)]
 
 
 def each_once():
-    """Pairs the conditions with the procedures in turn. Those that are left over come with `nothing`."""
-    procedures = iter(PROCEDURES)
-    of_nodes = [f"{name}/{next(procedures, 'nothing')}" for name, condition in CONDITIONS.items() if condition.subject != CLIENT]
-    assert next(procedures, None) is None, "there are more conditions than procedures"
+    """Gives each condition the first procedure that has not had its turn, or else `nothing`."""
+    waiting = list(PROCEDURES)
+    pairs = []
+    for condition in CONDITIONS:
+        procedure = next((name for name in waiting if is_combined(condition, name)), "nothing")
+        waiting = [name for name in waiting if name != procedure]
+        pairs.append(f"{condition}/{procedure}")
 
-    return of_nodes + [f"{name}/nothing" for name, condition in CONDITIONS.items() if condition.subject == CLIENT]
+    assert not waiting, f"no condition is left for {waiting}"
+    return pairs
 
 
 def parse_arguments():
@@ -58,6 +70,7 @@ def parse_arguments():
     add("--all", action="store_true", help=f"all {len(PAIRS)} pairs")
     add("--part", default="1/1", metavar="K/N", help="only this part of the selection")
     add("--resume", action="store_true", help="keep the results of the last call, and skip its pairs")
+    add("--minutes", type=int, metavar="N", help="the long form: repeat the pairs on one cluster, with more applications")
     add("--list", action="store_true", help="print the conditions and procedures")
     arguments = parser.parse_args()
 
@@ -69,8 +82,13 @@ def parse_arguments():
         parser.error("--part needs two numbers, as in 2/8")
 
     patterns = arguments.pairs + ["*"] * arguments.all + each_once() * arguments.each
+    if arguments.minutes is not None and arguments.minutes < 1:
+        parser.error("--minutes must be at least 1")
+    if arguments.minutes and not patterns:
+        arguments.pairs = SOAK
+        return arguments
     if not patterns and arguments.seed is None:
-        parser.error("name a pair, or use --seed, --each or --all")
+        parser.error("name a pair, or use --seed, --each, --all or --minutes")
     for pattern in patterns:
         if not fnmatch.filter(PAIRS, pattern):
             parser.error(f"no pair matches {pattern}: --list shows the names")
@@ -81,9 +99,9 @@ def parse_arguments():
     return arguments
 
 
-def judge(pair, symptoms, refusal):
-    """Compares the symptoms with the known failures. Returns the result, and lines that explain it."""
-    listed = [failure for failure in KNOWN if any(fnmatch.fnmatch(pair, pattern) for pattern in failure["pairs"])]
+def judge(names, symptoms, refusal):
+    """Compares the symptoms with the known failures of these pairs. Returns the result, and lines that explain it."""
+    listed = [failure for failure in KNOWN if any(fnmatch.filter(names, pattern) for pattern in failure["pairs"])]
     new = [symptom for symptom in symptoms if not any(re.search(failure["symptom"], symptom) for failure in listed)]
     if new:
         return "FAILED", new
@@ -97,22 +115,24 @@ def judge(pair, symptoms, refusal):
     return ("refused", [refusal]) if refusal else ("passed", [])
 
 
-def play(pair, seed):
-    logs = Path("logs", pair.replace("/", ".")).absolute()
+def play(pairs, minutes, seed):
+    name = LONG if minutes else pairs[0]
+    logs = Path("logs", name.replace("/", ".")).absolute()
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
 
     began_at = time.monotonic()
-    run = Run(*pair.split("/"), seed, logs)
+    run = Run(pairs, minutes, seed, logs)
     symptoms = run.play()
-    result, lines = judge(pair, symptoms, run.refusal)
+    result, lines = judge([name, *pairs], symptoms, run.refusal)
 
-    print(f"{result:8}{time.monotonic() - began_at:4.0f} s  {pair}")
+    print(f"{result:8}{time.monotonic() - began_at:4.0f} s  {name}")
     for line in lines:
         print(f"{'':16}{line}")
     if result.isupper():
-        print(f"{'':16}logs: {logs}\n{'':16}again: cargo xtask gameday {pair}{'' if seed is None else f' --seed {seed}'}")
-    elif not symptoms:
+        options = [f"--{option} {value}" for option, value in [("minutes", minutes), ("seed", seed)] if value is not None]
+        print(f"{'':16}logs: {logs}\n{'':16}again: cargo xtask gameday {' '.join(pairs + options)}")
+    elif not symptoms and not minutes:
         shutil.rmtree(logs)
     return result
 
@@ -131,7 +151,7 @@ def print_matrix(results):
 def main():
     arguments = parse_arguments()
     for failure in KNOWN:
-        assert all(fnmatch.filter(PAIRS, pattern) for pattern in failure["pairs"]), f"no such pair: {failure}"
+        assert all(fnmatch.filter([*PAIRS, LONG], pattern) for pattern in failure["pairs"]), f"no such pair: {failure}"
 
     # A condition leaks thousands of connections.
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -139,10 +159,13 @@ def main():
     prepare_computer(arguments.program)
     build_template(arguments.program)
 
+    if arguments.minutes:
+        return play(arguments.pairs, arguments.minutes, arguments.seed).isupper()
+
     results = json.loads(RESULTS.read_text()) if arguments.resume and RESULTS.exists() else {}
     for pair in arguments.pairs:
         if pair not in results:
-            results[pair] = play(pair, arguments.seed)
+            results[pair] = play([pair], None, arguments.seed)
             RESULTS.write_text(json.dumps(results, indent=2))
 
     print_matrix(results)

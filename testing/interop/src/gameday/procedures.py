@@ -2,6 +2,7 @@
 
 import datetime
 import itertools
+import json
 import time
 from dataclasses import dataclass
 from typing import Callable
@@ -20,19 +21,22 @@ NO_ROOM = r"has room for"
 class Procedure:
     apply: Callable
     # The refusal that is right while a node is degraded, and the one that is right even without a condition.
-    refusal_if_degraded: str | None
-    refusal: str | None
-    # The errors that applications must expect meanwhile.
-    errors: str | None
+    refusal_if_degraded: str | None = None
+    refusal: str | None = None
+    # The errors that applications must expect meanwhile, and the kinds of warnings that are true.
+    errors: str | None = None
+    warnings: str | None = None
+    # It would end the condition of a node, so it is not combined with those.
+    replaces_all_nodes: bool = False
 
 
 class Lost(Exception):
     """A procedure has reported success, but the data is wrong."""
 
 
-def procedure(refusal_if_degraded=None, refusal=None, errors=None):
+def procedure(**options):
     def add(function):
-        PROCEDURES[function.__name__.replace("_", "-")] = Procedure(function, refusal_if_degraded, refusal, errors)
+        PROCEDURES[function.__name__.replace("_", "-")] = Procedure(function, **options)
 
     return add
 
@@ -61,16 +65,31 @@ def wait_until_placed(cluster):
     until("the shards have moved", is_placed)
 
 
+def moment():
+    """A time for `--at` between the writes before this call and those after it."""
+    time.sleep(1)
+    now = datetime.datetime.now(datetime.UTC)
+    time.sleep(1)
+    return now.isoformat(timespec="milliseconds")
+
+
+def wait_until_backed_up(cluster, at):
+    def has_it():
+        keyspaces = json.loads(cluster.operate("quorate backup status --json"))["keyspaces"]
+        ends_ms = [max((window["until_unix_ms"] for window in each["windows"]), default=0) for each in keyspaces]
+        return min(ends_ms) > datetime.datetime.fromisoformat(at).timestamp() * 1000
+
+    until("the backup has the moment", has_it)
+
+
 def undo(cluster, keyspace, user, keys, selection):
     """Deletes keys by mistake, and goes back to the moment before."""
     client = cluster.redis(user)
     client.mset({key: value_of(key) for key in keys})
-    time.sleep(1)
-    moment = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
-    time.sleep(1)
+    at = moment()
     client.delete(*keys)
 
-    cluster.operate(f"quorate backup restore {keyspace} --at {moment} --in-place {selection} --yes")
+    cluster.operate(f"quorate backup restore {keyspace} --at {at} --in-place {selection} --yes")
     expect_values(client, keys)
 
 
@@ -95,7 +114,7 @@ def rolling_restart(cluster):
         machine.wait_until_ready()
 
 
-@procedure(refusal_if_degraded=NOT_HEALTHY)
+@procedure(refusal_if_degraded=NOT_HEALTHY, warnings="member-")
 def replace_disks(cluster):
     cluster.operate("quorate status --check")
     for machine in cluster.machines:
@@ -109,9 +128,10 @@ def replace_disks(cluster):
         machine.wait_until_ready()
 
 
-@procedure(refusal_if_degraded=r"does not respond|is down|quorum")
+@procedure(refusal_if_degraded=r"does not respond|is down|quorum", warnings="member-")
 def add_and_remove(cluster):
     new = Machine(MEMBERS + 1, LIVE, cluster.logs)
+    new.variables = cluster.machines[0].variables
     cluster.machines.append(new)
     init(cluster, cluster.machines)
     cluster.operate(f"quorate member add http://{new.host}:2380")
@@ -145,6 +165,34 @@ def undo_keyspace(cluster):
     finally:
         cluster.undone["team"] = began_at, time.monotonic()
 
+    # In the long form, Patroni must keep its primary.
+    at = moment()
+    cluster.operate("quorate kv put mistake 1 --keyspace patroni")
+    cluster.operate(f"quorate backup restore patroni --at {at} --in-place --yes")
+    if "mistake" in cluster.operate("quorate kv get m --prefix --keyspace patroni"):
+        raise Lost("an etcd key from after the moment is still there")
+
+
+@procedure(replaces_all_nodes=True)
+def restore_cluster(cluster):
+    """All data is deleted by mistake. New disks get the moment before."""
+    with cluster.load.paused():
+        at = moment()
+        for user in "root", "bank", "sessions":
+            cluster.redis(user).flushall()
+        wait_until_backed_up(cluster, at)
+        cluster.stop()
+
+        members = ",".join(f"{machine.name}={machine.host}:2380" for machine in cluster.machines)
+        for machine in cluster.machines:
+            machine.wipe_disk()
+            place = f"--name {machine.name} --data-dir /var/lib/quorate --cluster {members} --cluster-token restored"
+            machine.ssh(f"quorate backup restore-cluster '{LIVE}/backup' --at {at} {place}")
+            machine.ssh("""sed -i 's/^cluster-token = .*/cluster-token = "restored"/' /etc/quorate/quorate.toml""")
+
+        cluster.start()
+        cluster.operate(f"quorate backup enable '{LIVE}/second-backup' --timeout 60s")
+
 
 @procedure(refusal_if_degraded=r"does not respond|is down")
 def split(cluster):
@@ -155,19 +203,23 @@ def split(cluster):
 @procedure(refusal_if_degraded=r"does not respond|is down", refusal=NO_ROOM)
 def convert(cluster):
     cluster.operate("quorate keyspace alter sessions --level linearizable --unset writes --unset local_conditions --yes")
+    for level in "sequential", "linearizable":
+        cluster.operate(f"quorate keyspace alter patroni --level {level} --yes")
 
 
 @procedure(refusal=NO_ROOM)
 def import_dump(cluster):
-    cluster.operate("""
-        quorate snapshot save pages.rdb --keyspace pages
-        quorate keyspace create imported --data redis
-        quorate import pages.rdb --keyspace imported
-        quorate keyspace delete imported --keep 0s --yes
+    # The name of a deleted keyspace is free only when all nodes have confirmed that.
+    name = f"imported-{time.monotonic():.0f}"
+    cluster.operate(f"""
+        quorate snapshot save {name}.rdb --keyspace pages
+        quorate keyspace create {name} --data redis
+        quorate import {name}.rdb --keyspace {name}
+        quorate keyspace delete {name} --keep 0s --yes
     """)
 
 
-@procedure()
+@procedure(warnings=".")
 def rotate_password(cluster):
     """Deploying the new password takes the application half a minute."""
     cluster.operate("quorate user passwd settings:the-next-password")
@@ -182,7 +234,7 @@ def renew_certificates(cluster):
         cluster.install_files(machine)
 
 
-@procedure(errors=r"OutOfMemory|OOM")
+@procedure(errors=r"OutOfMemory|OOM", warnings="memory-|requests-fail")
 def grow_and_delete(cluster):
     """Writes through each node in turn, so also through those without a replica of the key."""
     clients = itertools.cycle([cluster.redis("bank", machine) for machine in cluster.serving()])

@@ -1,12 +1,14 @@
 """One run: a condition, a procedure, and the same six rules for all pairs."""
 
+import itertools
 import random
 import re
 import threading
 import time
 
 import cluster as reference
-from applications import ERRORS, Load
+import long_form
+from applications import APPLICATIONS, ERRORS, Load
 from conditions import CONDITIONS, NODE, repeating
 from machine import MIB, Failed, until
 from procedures import PROCEDURES, Lost, expect_values
@@ -22,13 +24,16 @@ READING_ADVICE = r"curl |quorate (status|\S+ (list|show|status))\b(?!.*--follow)
 
 
 class Run:
-    """`symptoms` are the broken rules. Each begins with the name of its rule."""
+    """`symptoms` are the broken rules. Each begins with the name of its rule.
 
-    def __init__(self, condition, procedure, seed, logs):
-        self.condition = CONDITIONS[condition]
-        self.procedure = PROCEDURES[procedure]
-        self.grace_s = 0 if condition == "none" else GRACE_S
-        self.seed = seed
+    A run has one pair. With `minutes`, it is a long one, which repeats several pairs on the same cluster.
+    """
+
+    def __init__(self, pairs, minutes, seed, logs):
+        self.pairs = [(CONDITIONS[pair.split("/")[0]], PROCEDURES[pair.split("/")[1]]) for pair in pairs]
+        self.condition = self.procedure = None
+        self.minutes = minutes
+        self.chance = None if seed is None else random.Random(seed)
         self.logs = logs
         self.symptoms = {}
         self.refusal = None
@@ -36,8 +41,9 @@ class Run:
         # Errors before this time are no outage.
         self.counts_from = 0
         self.tried_advice = set()
-        # The kinds of all findings during the condition.
-        self.findings = set()
+        # The kinds of all warnings during the condition, and since when each present one lasts.
+        self.warnings = set()
+        self.warned_since = {}
         self.lock = threading.Lock()
 
     def report(self, rule, subject, details=""):
@@ -48,22 +54,61 @@ class Run:
     def play(self):
         with reference.from_template(self.logs) as self.cluster:
             try:
+                if self.minutes:
+                    long_form.require_certificates(self.cluster)
                 self.cluster.start()
-                with Load(self.cluster, self.condition.lease_slack_s) as self.load:
-                    self.wait_until_normal()
-                    usual = self.usage()
-                    self.disturb()
-                    self.recover(usual)
-                    self.audit()
+                self.play_under_load()
             except ERRORS as error:
                 self.report("broken", "the run cannot continue:", str(error))
             self.check_deaths()
         return list(self.symptoms.values())
 
+    def play_under_load(self):
+        kinds = APPLICATIONS + long_form.APPLICATIONS if self.minutes else APPLICATIONS
+        lease_slack_s = max(condition.lease_slack_s for condition, _ in self.pairs)
+
+        with Load(self.cluster, kinds, lease_slack_s) as self.load:
+            self.cluster.load = self.load
+            self.wait_until_normal()
+            if self.minutes:
+                self.play_for_long()
+            else:
+                self.play_pair(*self.pairs[0])
+            self.audit()
+
+    def play_for_long(self):
+        samples = long_form.Samples(self.cluster)
+        end = time.monotonic() + 60 * self.minutes
+        with repeating(samples.take):
+            for number, pair in enumerate(itertools.cycle(self.pairs)):
+                if number >= len(self.pairs) and time.monotonic() > end:
+                    break
+                self.play_pair(*pair)
+                print(f"{max(end - time.monotonic(), 0) / 60:4.0f} minutes are left, with {len(self.symptoms)} symptoms so far")
+
+        for line in samples.trends():
+            print(line)
+            if "keeps growing" in line:
+                self.report("growth", line)
+
+    def play_pair(self, condition, procedure):
+        self.condition, self.procedure = condition, procedure
+        self.warnings, self.warned_since = set(), {}
+
+        usual = self.usage()
+        self.disturb()
+        self.recover(usual)
+
+    def is_degraded(self):
+        return self.condition is not CONDITIONS["none"]
+
     def choose_machine(self):
         """Without a seed, it is the one whose trouble costs most: the leader of the keyspace `redis`."""
-        if self.seed is not None:
-            return random.Random(self.seed).choice(self.cluster.machines)
+        # A long run spares the first node, so that a leak cannot hide behind restarts.
+        if self.minutes:
+            return (self.chance or random).choice(self.cluster.machines[1 : reference.MEMBERS])
+        if self.chance:
+            return self.chance.choice(self.cluster.machines)
         leader = self.cluster.keyspace("redis")["shards"][0]["leader"]
         return next(machine for machine in self.cluster.machines if machine.name == leader)
 
@@ -74,9 +119,10 @@ class Run:
 
         with self.condition.apply(self.cluster, machine):
             began_at = time.monotonic()
-            self.counts_from = began_at + self.grace_s
+            grace_s = GRACE_S if self.is_degraded() else 0
+            self.counts_from = began_at + grace_s
             with repeating(self.observe):
-                time.sleep(self.grace_s)
+                time.sleep(grace_s)
                 self.run_procedure()
                 # An outage that the procedure leaves behind must have time to show.
                 time.sleep(max(began_at + self.condition.seconds - time.monotonic(), OUTAGE_S + 3))
@@ -92,14 +138,13 @@ class Run:
         """Rule 5: health names the condition."""
         expected = self.condition.finding
         try:
-            until("health names it", lambda: not expected or any(re.match(expected, kind) for kind in set(self.findings)), 30)
+            until("health names it", lambda: not expected or any(re.match(expected, kind) for kind in set(self.warnings)), 30)
         except Failed:
-            self.report("health", f"has no finding `{expected}`, but", " ".join(sorted(self.findings)) or "none at all")
+            self.report("health", f"has no warning like `{expected}`, but", " ".join(sorted(self.warnings)) or "none at all")
 
     def run_procedure(self):
         """Rule 4: a procedure ends, or refuses as its table expects."""
-        is_degraded = self.condition is not CONDITIONS["none"]
-        expected = [self.procedure.refusal, is_degraded and self.procedure.refusal_if_degraded]
+        expected = [self.procedure.refusal, self.is_degraded() and self.procedure.refusal_if_degraded]
         try:
             self.procedure.apply(self.cluster)
         except Lost as error:
@@ -111,8 +156,23 @@ class Run:
                 self.report("procedure", str(error))
 
     def observe(self):
-        """Rules 3 and 5: the clients of the other nodes are served, and health tells the truth."""
         time.sleep(2)
+        if self.load.is_paused:
+            return
+        self.check_service()
+
+        try:
+            findings = self.cluster.get("/v1/health")["findings"]
+        except ERRORS as error:
+            if time.monotonic() > self.counts_from and not self.load.is_paused:
+                self.report("health", "does not respond:", str(error))
+            return
+        self.check_warnings({each["kind"]: each["problem"] for each in findings if each["severity"] != "note"})
+        for finding in findings:
+            self.follow_advice(finding)
+
+    def check_service(self):
+        """Rule 3: the clients of the other nodes are served."""
         for client in self.load.clients:
             if not client.expects_service() or self.seconds_since(client.wronged_since) < OUTAGE_S:
                 continue
@@ -120,21 +180,22 @@ class Run:
             if not is_expected and client.application.user != self.condition.culprit:
                 self.report("outage", client.application.name, f"on {client.machine.name}: {client.error}")
 
-        try:
-            findings = self.cluster.get("/v1/health")["findings"]
-        except ERRORS as error:
-            if time.monotonic() > self.counts_from:
-                self.report("health", "does not respond:", str(error))
-            return
-        self.findings.update(finding["kind"] for finding in findings)
+    def check_warnings(self, problems):
+        """Rule 5: health warns while an application fails, and does not without a reason."""
+        self.warnings.update(problems)
+        self.warned_since = {kind: self.warned_since.get(kind, time.monotonic()) for kind in problems}
 
-        is_fine = all(finding["severity"] == "note" for finding in findings)
         # A finding may take some time longer than the outage.
         overdue = [client for client in self.load.clients if client.machine.should_run and self.is_overdue(client)]
-        if is_fine and overdue:
+        if overdue and not problems:
             self.report("health", "is fine while an application fails:", overdue[0].error)
-        for finding in findings:
-            self.follow_advice(finding)
+
+        if self.is_degraded() or any(machine.deaths for machine in self.cluster.machines):
+            return
+        for kind, since in self.warned_since.items():
+            is_expected = self.procedure.warnings and re.match(self.procedure.warnings, kind)
+            if not is_expected and self.seconds_since(since) >= OUTAGE_S:
+                self.report("health", f"warns of {kind} without a fault:", problems[kind])
 
     def is_overdue(self, client):
         return client.failing_since and time.monotonic() - client.failing_since >= 2 * OUTAGE_S
@@ -192,9 +253,9 @@ class Run:
 
     def abnormal_since(self, moment):
         """What is not normal yet, or `None`."""
-        for application in self.load.applications:
-            if application.process and application.process.poll() is not None:
-                raise Failed(f"the program of {application.name} has ended: see its log")
+        for name, program in self.load.programs().items():
+            if program.poll() is not None:
+                raise Failed(f"a program has ended: see {name}.log")
         for client in self.load.unserved_since(moment):
             return f"{client.application.name} fails on {client.machine.name}: {client.error}"
 
@@ -212,8 +273,9 @@ class Run:
     def audit(self):
         """Rule 1: nothing is lost."""
         self.load.stop()
+        self.load.audit()
         for application in self.load.applications:
-            for violation in [*application.violations, *application.audit()]:
+            for violation in application.violations:
                 self.report("lost", application.name, violation)
 
         for user in "root", "bank":

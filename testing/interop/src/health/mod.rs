@@ -2,13 +2,12 @@
 //!
 //! **Problem.** The tests of the health model make up their statuses. They cannot show that a real fault leads to such
 //! a status, or how soon. **Idea.** Each row of [`table::FAULTS`] gets its own cluster in its own namespaces, so
-//! several run at the same time. The opposite test is [`quiet`]: a cluster without a fault must report none.
+//! several run at the same time. The game day checks that a cluster without a fault reports none.
 
 mod api;
+mod background;
 mod disk;
-mod load;
 mod nodes;
-mod quiet;
 mod table;
 mod trial;
 
@@ -20,7 +19,6 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::thread;
-use std::time::Duration;
 use table::{FAULTS, SMOKE};
 use xtask::binary;
 use xtask::interop::EXIT_SKIPPED;
@@ -28,10 +26,7 @@ use xtask::interop::EXIT_SKIPPED;
 const USAGE: &str = "options:
   --only NAME             cause only this fault; can be repeated
   --smoke                 cause five faults, without a limit of 15 seconds
-  --quiet-for [DURATION]  cause no fault, and expect no finding under load (default: 10m; also 90s or 2h)
-                          and during a rolling restart
   --binary FILE           test this binary instead of building one";
-const QUIET_FOR: &str = "10m";
 /// The clusters mostly wait, but must not slow each other down while their times are measured.
 const CLUSTERS_MAX: usize = 8;
 
@@ -39,13 +34,12 @@ const CLUSTERS_MAX: usize = 8;
 struct Options {
     only: Vec<String>,
     is_smoke: bool,
-    quiet_for: Option<Duration>,
     binary: Option<PathBuf>,
     /// Whether this process runs in its own namespaces.
     is_inside: bool,
 }
 
-/// Runs the table of faults, or the quiet cluster.
+/// Runs the table of faults.
 ///
 /// # Errors
 /// If a finding was wrong, late or missing. Exits with [`EXIT_SKIPPED`] if this machine permits no namespaces.
@@ -69,11 +63,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         all.extend(more.iter().map(OsString::from));
         namespaces::enter("health", &all).inspect_err(|reason| eprintln!("{reason}")) == Ok(0)
     };
-    let outcome = match options.quiet_for {
-        Some(time) if passes(&["--quiet-for", &format!("{}s", time.as_secs())]) => Ok(()),
-        Some(_) => Err("the run without faults has failed".to_owned()),
-        None => run_table(&options, passes),
-    };
+    let outcome = run_table(&options, passes);
     outcome.map_err(|reason| format!("{reason}\nThe logs of the nodes are in {}", dir.display()))
 }
 
@@ -113,36 +103,23 @@ fn run_table(options: &Options, passes: impl Fn(&[&str]) -> bool + Sync) -> Resu
 fn inside(dir: &Path, options: &Options) -> Result<(), String> {
     namespaces::furnish()?;
     let binary = options.binary.as_deref().ok_or("--binary is missing")?;
-    let name = options.only.first().map_or("quiet", String::as_str);
+    let name = options.only.first().ok_or("--only is missing")?;
     let dir = dir.join(name);
     empty_dir(&dir)?;
-    match options.quiet_for {
-        Some(time) => quiet::run(binary, &dir, time),
-        None => trial::run(table::named(name).ok_or("--only is missing")?, binary, &dir, !options.is_smoke),
-    }
+    trial::run(table::named(name).expect("the caller has checked it"), binary, &dir, !options.is_smoke)
 }
 
 fn parse(arguments: &[String]) -> Option<Options> {
     let mut options = Options::default();
-    let mut rest = arguments.iter().map(String::as_str).peekable();
+    let mut rest = arguments.iter().map(String::as_str);
     while let Some(argument) = rest.next() {
         match argument {
             "--only" => options.only.push(rest.next()?.to_owned()),
             "--smoke" => options.is_smoke = true,
-            "--quiet-for" => {
-                let time = rest.next_if(|next| !next.starts_with("--")).unwrap_or(QUIET_FOR);
-                options.quiet_for = Some(duration(time)?);
-            }
             "--binary" => options.binary = Some(rest.next()?.into()),
             INSIDE => options.is_inside = true,
             _ => return None,
         }
     }
-    (options.quiet_for.is_none() || options.only.is_empty() && !options.is_smoke).then_some(options)
-}
-
-fn duration(text: &str) -> Option<Duration> {
-    [("s", 1), ("m", 60), ("h", 3600)].into_iter().find_map(|(unit, seconds)| {
-        Some(Duration::from_secs(seconds) * text.strip_suffix(unit)?.parse::<u32>().ok()?)
-    })
+    Some(options)
 }

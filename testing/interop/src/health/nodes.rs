@@ -2,15 +2,15 @@
 //!
 //! Nodes are numbered from 0, and named from `n1`. All requests without a number go to `n1`.
 
-use super::api::{Api, PASSWORD, client, endpoint, pipeline};
+use super::api::{Api, client, endpoint, pipeline};
+use super::background::Background;
 use super::disk::{SMALL_DISK_LEN_BYTES, SlowDisk};
-use super::load::Load;
+use crate::bounds::nodes::{MIB, TIMING, disk_len_bytes};
+use crate::bounds::values::value;
+use crate::bounds::wait::until;
 use crate::cluster::empty_dir;
 use crate::namespaces::run;
 use crate::network::{self, address};
-use crate::soak::nodes::{MIB, TIMING, disk_len_bytes};
-use crate::soak::values::value;
-use crate::soak::wait::until;
 use quorate_client::TlsOptions;
 use quorate_health::{Health, NodeState};
 use quorate_processes::{ClockOffsets, Cluster, Launcher, SmallDisk};
@@ -89,7 +89,7 @@ pub struct Nodes {
     /// A node reads its region here whenever it starts.
     pub setup: Setup,
     pub api: Api,
-    pub load: Load,
+    pub background: Background,
     binary: PathBuf,
     dir: PathBuf,
     /// It is mounted inside the disk of a node, so it is dropped before the cluster.
@@ -114,7 +114,7 @@ fn name(at: usize) -> String {
 }
 
 /// Whether all nodes respond, and all shards are where they belong and accept writes.
-pub fn is_settled(health: &Health) -> bool {
+fn is_settled(health: &Health) -> bool {
     let mut shards = health.keyspaces.iter().flat_map(|keyspace| {
         let needs_leader = keyspace.level.has_leader();
         keyspace.shards.iter().map(move |shard| (shard, needs_leader))
@@ -136,7 +136,7 @@ impl Nodes {
         let mut nodes = Nodes {
             setup,
             api: Api::new(setup.is_secure.then_some(tls)),
-            load: Load::new(runtime.handle().clone()),
+            background: Background::new(runtime.handle().clone()),
             binary: binary.to_owned(),
             dir: dir.to_owned(),
             log_disk: None,
@@ -167,7 +167,7 @@ impl Nodes {
         self.block_on(self.api.health(0))
     }
 
-    /// Waits until the cluster [is settled](is_settled).
+    /// Waits until the cluster is settled.
     pub fn settle(&self) -> Outcome {
         self.block_on(until("all nodes and shards are ready", async || {
             let health = self.api.health(0).await?;
@@ -313,11 +313,6 @@ impl Nodes {
     pub fn set_clock_ahead(&self, at: usize, ahead: Duration) -> Outcome {
         self.cluster[at].set_clocks(ClockOffsets { wall_ns: ahead.as_nanos() as i64, monotonic_ns: 0 });
         Ok(())
-    }
-
-    /// Splits the largest shard of a keyspace.
-    pub fn split(&self, keyspace: &str) -> Outcome {
-        run(Command::new(&self.binary).args(["keyspace", "split", keyspace, "--endpoints", &endpoint(0)]))
     }
 
     pub fn back_up(&self) -> Outcome {

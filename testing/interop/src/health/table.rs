@@ -1,10 +1,10 @@
 //! The faults: how each is caused and repaired, and what the cluster must say.
 
 use super::api::{PASSWORD, client, pipeline};
-use super::load::{KEYS, SERVICE};
+use super::background::SERVICE;
 use super::nodes::{DAY, FREE_MIB, Nodes, Outcome, Setup};
+use crate::bounds::values::value;
 use crate::network::{block_connections, partition, throttle};
-use crate::soak::values::value;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Method, StatusCode};
@@ -50,6 +50,8 @@ const QUOTA: Setup = Setup { config: "quota-backend-bytes = 1000000", ..Setup::T
 const ONE: Setup = Setup { count: 1, ..Setup::THREE };
 const SECURE: Setup = Setup { is_secure: true, ..Setup::THREE };
 const REGIONS: &[&str] = &["eu", "eu", "us", "us", "ap"];
+/// The number of keys that a client uses in turn.
+const KEYS: u64 = 1000;
 const HOT_KEY: &str = "favorite";
 /// A node that lacks data is only catching up for this long after its start.
 const STARTING: Duration = Duration::from_secs(20);
@@ -170,7 +172,7 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "disk-slow",
         setup: Setup { on_disk: &[2], ..Setup::THREE },
-        prepare: |nodes| nodes.lead_from_first().map(|()| nodes.load.etcd(0, 100)),
+        prepare: |nodes| nodes.lead_from_first().map(|()| write_often(nodes, 0, 100)),
         cause: |nodes| nodes.slow_down(Some(2)),
         findings: &["disk-slow warning node=n3"],
         repair: |nodes| nodes.slow_down(None),
@@ -228,9 +230,7 @@ pub static FAULTS: &[Fault] = &[
     },
     Fault {
         name: "too-many-clients",
-        cause: |nodes| {
-            nodes.redis(1, "CONFIG SET maxclients 1").map(|()| nodes.load.connections(&nodes.api, 1))
-        },
+        cause: |nodes| nodes.redis(1, "CONFIG SET maxclients 1").map(|()| connect_often(nodes)),
         findings: &["too-many-connections critical node=n2"],
         repair: |nodes| stop_load(nodes).and_then(|()| nodes.redis(1, "CONFIG SET maxclients 1000")),
         ..BASE
@@ -254,7 +254,7 @@ pub static FAULTS: &[Fault] = &[
         name: "member-lags",
         prepare: |nodes| {
             sleep(STARTING);
-            nodes.lead_from_first().map(|()| nodes.load.etcd(0, 30_000))
+            nodes.lead_from_first().map(|()| write_often(nodes, 0, 30_000))
         },
         cause: |_| throttle(2, Some("256kbit")),
         findings: &["member-lags warning node=n3"],
@@ -361,7 +361,7 @@ pub static FAULTS: &[Fault] = &[
         name: "requests-fail",
         setup: QUOTA,
         cause: |nodes| {
-            nodes.load.etcd(1, 1_100_000);
+            write_often(nodes, 1, 1_100_000);
             Ok(())
         },
         // A client that exceeds a quota must not page the operators.
@@ -423,14 +423,41 @@ fn is_unhealthy(nodes: &Nodes) -> Outcome {
 }
 
 fn stop_load(nodes: &mut Nodes) -> Outcome {
-    nodes.load.stop();
+    nodes.background.stop();
     Ok(())
 }
 
-/// Starts up to 600 Redis commands per second.
+/// Writes etcd keys through one node, and reads a missing one after each write.
+fn write_often(nodes: &mut Nodes, at: usize, len_bytes: usize) {
+    let client = nodes.block_on(async { client(at) });
+    nodes.background.repeat(move |step| {
+        let client = client.clone();
+        async move {
+            let written = client.put(format!("key/{at}/{}", step % KEYS), value(step, len_bytes)).await;
+            (written, client.get("missing").await)
+        }
+    });
+}
+
+/// Sends up to 1,000 Redis commands per second to `n2`. `command` gets a growing number.
 fn read_often(nodes: &mut Nodes, command: fn(u64) -> String) -> Outcome {
-    nodes.load.redis(&nodes.api, 1, 0, 60, command);
+    const BATCH: u64 = 100;
+    let api = nodes.api.clone();
+    nodes.background.repeat(move |step| {
+        let api = api.clone();
+        let lines: Vec<String> = (step * BATCH..(step + 1) * BATCH).map(command).collect();
+        async move { pipeline(&mut api.redis(1).await?, &lines).await }
+    });
     Ok(())
+}
+
+/// Opens two Redis connections to `n2` at a time.
+fn connect_often(nodes: &mut Nodes) {
+    let api = nodes.api.clone();
+    nodes.background.repeat(move |_| {
+        let api = api.clone();
+        async move { (api.redis(1).await, api.redis(1).await) }
+    });
 }
 
 fn delete_keys(nodes: &mut Nodes) -> Outcome {
@@ -463,7 +490,7 @@ fn only_root_sees_the_key(nodes: &Nodes) -> Outcome {
 
 /// Starts a saga whose service responds with `status`.
 fn start_saga(nodes: &mut Nodes, status: StatusCode) -> Outcome {
-    nodes.load.respond_with(status)?;
+    nodes.background.respond_with(status)?;
     let definition = format!(
         "[saga]\nname = \"order\"\n[[step]]\nname = \"charge\"\nkind = \"pivot\"\ncall = \"http://{SERVICE}/\"\n"
     );
@@ -472,7 +499,7 @@ fn start_saga(nodes: &mut Nodes, status: StatusCode) -> Outcome {
 }
 
 fn repair_service(nodes: &mut Nodes) -> Outcome {
-    nodes.load.respond_with(StatusCode::OK)?;
+    nodes.background.respond_with(StatusCode::OK)?;
     // Otherwise, the saga would first finish its pause.
     nodes.post("/v1/sagas?operation=retry&definition=order", json!({}))
 }

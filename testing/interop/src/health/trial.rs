@@ -160,7 +160,7 @@ fn has_words(text: &str, words: &str) -> bool {
 }
 
 /// Such as `link-broken warning node=n1 peer=n2`.
-pub fn brief(finding: &Finding) -> String {
+pub(super) fn brief(finding: &Finding) -> String {
     let of = &finding.subject;
     let subject =
         [("node", &of.node), ("peer", &of.peer), ("keyspace", &of.keyspace), ("region", &of.region)];

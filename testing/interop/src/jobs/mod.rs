@@ -8,7 +8,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use xtask::{binary, conda, packages, steps};
 
-const PYTHON: [&str; 3] = ["redis==8.2.1", "patroni[etcd3]==4.1.6", "psycopg2-binary==2.9.13"];
+const PYTHON: [&str; 1] = ["redis==8.2.1"];
 
 /// # Errors
 /// What has failed, or an invalid argument. A long pause is no error.
@@ -17,7 +17,7 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [flag, file, options @ ..] if flag == "--binary" => (PathBuf::from(file), options),
         options => (binary::build_optimized(root, "release")?, options),
     };
-    packages::need(&["openssl", "postgresql"])?;
+    packages::need(&["openssl"])?;
     let dir = root.join("target/jobs");
     empty_dir(&dir.join("run"))?;
     let mut python = launcher::python(root, Libraries::install(&dir, &PYTHON, &[])?.python());

@@ -1,4 +1,4 @@
-"""Interrupts each kind of job in each phase, measures large jobs, and runs Patroni and Kubernetes through them."""
+"""Interrupts each kind of job in each phase, measures large jobs, and moves Kubernetes in from etcd."""
 
 import argparse
 import contextlib
@@ -13,7 +13,6 @@ from pathlib import Path
 
 import kubernetes_move
 import load_speed
-import patroni_home
 import redis
 from imports import moment
 from locks import Locks
@@ -21,7 +20,7 @@ from nodes import Client, Cluster, until
 
 parser = argparse.ArgumentParser(prog="cargo xtask trial jobs")
 parser.add_argument("quorate")
-parser.add_argument("--only", default="", help="pause, patroni, kubernetes, imports, restores, or a part of a case, such as undo-fencing")
+parser.add_argument("--only", default="", help="pause, kubernetes, imports, restores, or a part of a case, such as undo-fencing")
 parser.add_argument("--keys", type=int, default=1_000_000, help="for the measurements")
 options = parser.parse_args()
 
@@ -282,7 +281,6 @@ def pause():
 signal.signal(signal.SIGINT, signal.default_int_handler)
 parts = {
     "pause": pause,
-    "patroni": lambda: patroni_home.run(options.quorate),
     "kubernetes": lambda: kubernetes_move.trial(options.quorate),
     "imports": lambda: load_speed.imports(options.quorate, options.keys),
     "restores": lambda: load_speed.restores(options.quorate, options.keys),

@@ -2,8 +2,9 @@
 //! are in one column, so that a phone shows their text in nearly full size.
 
 use super::results::{Results, THROUGHPUT, readable};
-use crate::soak::chart::{COLORS, line, text};
 
+/// People with color blindness can tell these apart.
+const COLORS: [&str; 4] = ["#0072b2", "#e69f00", "#cc79a7", "#009e73"];
 const WIDTH: f64 = 380.0;
 const MARGIN: f64 = 12.0;
 const TOP: f64 = 50.0;
@@ -46,4 +47,13 @@ pub fn svg(results: &Results, section: &str, metric: &str) -> String {
         }
     }
     svg + "</svg>\n"
+}
+
+fn line(points: impl IntoIterator<Item = (f64, f64)>, style: &str) -> String {
+    let points: Vec<String> = points.into_iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
+    format!("<polyline points=\"{}\" fill=\"none\" {style}/>\n", points.join(" "))
+}
+
+fn text(x: f64, y: f64, anchor: &str, text: &str) -> String {
+    format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" fill=\"#555\">{text}</text>\n")
 }

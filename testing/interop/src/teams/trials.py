@@ -1,5 +1,5 @@
-"""Several teams on one cluster. Arguments: the trial, the program, and the directory of Kubernetes' programs."""
-import atexit, json, ssl, statistics, subprocess, sys, time, urllib.request
+"""Measures several teams on one cluster. Arguments: the measurement and the program."""
+import atexit, statistics, subprocess, sys, time
 from pathlib import Path
 
 import launcher
@@ -21,100 +21,23 @@ def run(*line):
     return done.stdout
 
 
-def retry(attempt):
-    deadline = time.monotonic() + 180
-    while True:
-        try:
-            return attempt()
-        except (RuntimeError, OSError, AssertionError):
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.2)
-
-
-def certificate(name):
-    """Signed by `ca`, unless it is that one."""
-    signed = [] if name == "ca" else "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE".split()
-    run(*f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN={name}".split(),
-        *f"-addext subjectAltName=IP:127.0.0.1 -keyout {name}.key -out {name}.pem".split(), *signed)
-
-
 class Cluster(launcher.Cluster):
     """Three nodes with access control."""
 
-    def __init__(self, has_tls=False):
-        flags, self.tls = [], []
-        if has_tls:
-            # The teams log in with certificates, so the trial has its own authority.
-            for name in ["ca", "node", "root"]:
-                certificate(name)
-            flags = "--cert-file node.pem --key-file node.key --trusted-ca-file ca.pem --client-cert-auth".split()
-            self.tls = "--cacert ca.pem --cert root.pem --key root.key".split()
-        super().__init__(QUORATE, "nodes", flags=flags)
+    def __init__(self):
+        super().__init__(QUORATE, "nodes")
         atexit.register(self.close)
         self.start_all()
         self.redis = [node.redis_port for node in self.nodes]
-        self.urls = [f"http{'s' * has_tls}://{node.endpoint}" for node in self.nodes]
+        self.urls = [f"http://{node.endpoint}" for node in self.nodes]
 
     def root(self, line):
-        return run(QUORATE, *line.split(), "--user", "root:pw", "--endpoints", ",".join(self.urls), *self.tls)
+        return run(QUORATE, *line.split(), "--user", "root:pw", "--endpoints", ",".join(self.urls))
 
     def add_team(self, name, settings=""):
         self.root(f"keyspace create {name} --level linearizable {settings}")
         self.root(f"keyspace create {name}-jobs --level linearizable --data redis {settings}")
         self.root(f"user add {name}:pw --home {name} --home {name}-jobs --owner")
-
-
-def api_server(cluster, team, compaction):
-    """Starts an API server, and returns a function that sends it a request."""
-    port = launcher.free_port()
-    start(f"api-{team}", Path(sys.argv[3]) / "kube-apiserver", *f"""
-        --etcd-servers={','.join(cluster.urls)} --etcd-cafile=ca.pem --etcd-certfile={team}.pem --etcd-keyfile={team}.key
-        --etcd-compaction-interval={compaction} --secure-port={port} --bind-address=127.0.0.1 --cert-dir=api-{team}
-        --advertise-address=192.0.2.1 --service-cluster-ip-range=10.0.0.0/24 --token-auth-file=tokens
-        --authorization-mode=RBAC --service-account-issuer=https://example.com
-        --service-account-signing-key-file={team}.key --service-account-key-file={team}.pem""".split())
-
-    def send(path, body=None):
-        headers = {"Authorization": "Bearer token", "Content-Type": "application/json"}
-        request = urllib.request.Request(f"https://127.0.0.1:{port}{path}", body and json.dumps(body).encode(), headers)
-        return urllib.request.urlopen(request, timeout=30, context=ssl._create_unverified_context()).read()
-    return send
-
-
-def programs():
-    cluster, teams, maps = Cluster(has_tls=True), ["red", "blue"], "/api/v1/namespaces/default/configmaps"
-    Path("tokens").write_text("token,admin,admin,system:masters\n")
-    for team in teams:
-        certificate(team)
-        cluster.add_team(team)
-    servers = [api_server(cluster, team, interval) for team, interval in zip(teams, ["5s", "1h"])]
-    for team, send in zip(teams, servers):
-        retry(lambda: send("/readyz"))
-        retry(lambda: send(maps, {"metadata": {"name": team}}))
-    for team, send in zip(teams, servers):
-        names = [item["metadata"]["name"] for item in json.loads(send(maps))["items"]]
-        assert names == [team], names
-        print(f"{team}: the API server is ready, and has only its own objects")
-
-    def is_compacted(team):
-        try:
-            cluster.root(f"kv get /registry/ --prefix --revision 2 --keyspace {team}")
-            return False
-        except RuntimeError as error:
-            if "compacted" not in str(error):
-                raise
-            return True
-
-    def check_compacted():
-        assert is_compacted("red")
-    retry(check_compacted)
-    assert not is_compacted("blue") and "/registry" not in cluster.root("kv get / --prefix")
-    print("red has compacted its history, blue has kept its own, and the default keyspace has nothing of either")
-    jobs = Path(__file__).with_name("jobs.js")
-    workers = [subprocess.Popen(["node", jobs, str(port), team]) for team, port in zip(teams, cluster.redis)]
-    assert [worker.wait(timeout=300) for worker in workers] == [0, 0]
-    assert not cluster.root("audit --kind refusal --json"), "a program was refused"
 
 
 def flood():
@@ -190,4 +113,4 @@ def idle():
     assert threads < IDLE_KEYSPACES / 10, "idle keyspaces have threads of their own"
 
 
-{"programs": programs, "flood": flood, "idle": idle}[TRIAL]()
+{"flood": flood, "idle": idle}[TRIAL]()

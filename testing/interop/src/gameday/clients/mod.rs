@@ -12,7 +12,7 @@ mod transactions;
 mod watches;
 
 use quorate_check::format;
-use quorate_client::{Config, TlsOptions, User};
+use quorate_client::{Config, Identity, TlsOptions, User};
 use scene::Scene;
 use serde_json::{Value, json};
 use std::fs::File;
@@ -57,7 +57,10 @@ pub fn run(arguments: &[String]) -> Result<(), String> {
     let lease_slack = Duration::from_millis(lease_slack_ms.parse().map_err(|_| "the slack is no number")?);
     let mut config = Config::new(endpoints);
     config.user = Some(User { name: user.clone(), password: password.clone() });
-    config.tls = Some(TlsOptions { trusted_ca: Some(ca_file.into()), ..TlsOptions::default() });
+    // In the long form, the nodes require a certificate.
+    let file = |variable| std::env::var_os(variable).map(Into::into);
+    let identity = file("QUORATE_CERT").zip(file("QUORATE_KEY")).map(|(cert, key)| Identity { cert, key });
+    config.tls = Some(TlsOptions { trusted_ca: Some(ca_file.into()), identity, ..TlsOptions::default() });
 
     let scenes = Workload::ALL.map(|_| Arc::new(Scene::new(config.clone(), lease_slack)));
     let directed = scenes.clone();

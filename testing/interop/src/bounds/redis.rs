@@ -26,7 +26,7 @@ impl Redis {
     }
 
     /// Closes the connection. The next request goes to the next node.
-    pub fn change_node(&mut self) {
+    fn change_node(&mut self) {
         self.link = None;
         self.addresses.rotate_left(1);
     }

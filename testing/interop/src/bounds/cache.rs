@@ -1,10 +1,10 @@
 //! Checks that a cache evicts when the process reaches its memory limit before the keyspace does.
 
+use super::nodes::MIB;
+use super::redis::{Redis, Request, request};
+use super::values::value;
+use super::wait::until;
 use super::{Check, unless_exited};
-use crate::soak::nodes::MIB;
-use crate::soak::redis::{Redis, Request, request};
-use crate::soak::values::value;
-use crate::soak::wait::until;
 
 /// The process needs more than the difference for itself.
 const NODE_LEN_BYTES: u64 = 128 * MIB;

@@ -1,13 +1,13 @@
 //! Checks that disk usage follows the size of the data.
 
+use super::nodes::{Node, disk_bound};
+use super::redis::{Redis, Request, request};
+use super::values::value;
+use super::wait::until;
 use super::{
     BATCH_LEN_BYTES, BATCH_VALUES, Check, SEGMENT_LEN_BYTES, VALUE_LEN_BYTES, batch_prefix, batches, compact,
     put_batch, put_segments, unless_exited,
 };
-use crate::soak::nodes::{Node, disk_bound};
-use crate::soak::redis::{Redis, Request, request};
-use crate::soak::values::value;
-use crate::soak::wait::until;
 use quorate_client::{Client, Keys};
 use quorate_processes::SmallDisk;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Decides whether a series of measurements keeps growing.
+//! Decides whether what the nodes use keeps growing in a long game day. `long_form.py` takes the samples.
 //!
 //! **Problem.** A healthy series is not flat. It rises during warm-up, falls with each compaction or restart, and steps
 //! up when its node becomes a leader. **Idea.** Skip the warm-up, divide the rest into four windows, and compare their
@@ -7,6 +7,19 @@
 //!
 //! A restart hides a leak. So the caller must also judge a node that never restarts.
 
+use std::collections::BTreeMap;
+
+/// The argument with which this program judges a file of samples.
+pub const FLAG: &str = "--trends";
+/// The columns after the time and the node. CPU time has the largest tolerance, because it depends on what else the
+/// computer does.
+const METRICS: [(&str, Tolerance); 5] = [
+    ("disk_mib", Tolerance { share: 0.05, amount: 16.0 }),
+    ("memory_mib", Tolerance { share: 0.05, amount: 4.0 }),
+    ("threads", Tolerance { share: 0.0, amount: 2.0 }),
+    ("open_files", Tolerance { share: 0.05, amount: 4.0 }),
+    ("cpu_ms_per_s", Tolerance { share: 0.25, amount: 0.0 }),
+];
 /// The warm-up is a quarter of the series, but at least this long: until then, the live data grows, too.
 const WARM_UP_MIN_S: f64 = 300.0;
 /// Each window must be longer than several rounds of compaction.
@@ -17,23 +30,57 @@ const STEP_SHARE: f64 = 1.0 / 6.0;
 
 /// How much a series may rise from the first window to the last.
 #[derive(Clone, Copy)]
-pub struct Tolerance {
+struct Tolerance {
     /// The relative tolerance, as a share of the first window's median.
-    pub share: f64,
+    share: f64,
     /// The absolute tolerance, which is added to the relative one.
-    pub amount: f64,
+    amount: f64,
 }
 
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub enum Trend {
+enum Trend {
     TooShort,
     /// With the medians of the windows.
     Steady([f64; WINDOWS]),
     Growing([f64; WINDOWS]),
 }
 
+/// Prints one line for each node and metric of a CSV file: its name, its trend, and the medians of its windows.
+///
+/// # Errors
+/// If the file cannot be read, or has other columns.
+pub fn run(file: &str) -> Result<(), String> {
+    let text = std::fs::read_to_string(file).map_err(|source| format!("cannot read {file}: {source}"))?;
+    let mut lines = text.lines();
+    let header = format!("seconds,node,{}", METRICS.map(|(name, _)| name).join(","));
+    if lines.next() != Some(&header) {
+        return Err(format!("{file} must begin with {header}"));
+    }
+
+    let mut all = BTreeMap::<(&str, usize), Vec<(f64, f64)>>::new();
+    for line in lines {
+        let fields: Vec<&str> = line.split(',').collect();
+        let number =
+            |at: usize| fields.get(at).and_then(|field| field.parse().ok()).ok_or(format!("invalid: {line}"));
+        for metric in 0..METRICS.len() {
+            let point = (number(0)?, number(2 + metric)?);
+            all.entry((fields[1], metric)).or_default().push(point);
+        }
+    }
+
+    for ((node, metric), series) in all {
+        let (name, tolerance) = METRICS[metric];
+        match trend(&series, tolerance) {
+            Trend::TooShort => {}
+            Trend::Steady(medians) => println!("{node} {name} is steady: {medians:.0?}"),
+            Trend::Growing(medians) => println!("{node} {name} keeps growing: {medians:.0?}"),
+        }
+    }
+    Ok(())
+}
+
 /// Judges values with their times in seconds, which must ascend.
-pub fn trend(series: &[(f64, f64)], tolerance: Tolerance) -> Trend {
+fn trend(series: &[(f64, f64)], tolerance: Tolerance) -> Trend {
     let (Some((first_s, _)), Some((last_s, _))) = (series.first(), series.last()) else {
         return Trend::TooShort;
     };

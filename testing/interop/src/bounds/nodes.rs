@@ -51,7 +51,7 @@ impl Setup {
     /// A cluster in `dir` with these declarations of keyspaces.
     pub fn new(binary: &Path, dir: &Path, keyspaces: &str, flags: &[&str]) -> Setup {
         let launcher = Launcher::new(binary).without_logins().dir(dir).config(TIMING).config(keyspaces);
-        Setup { launcher: launcher.flags(&["--cluster-token", "soak"]).flags(flags), dir: dir.to_owned() }
+        Setup { launcher: launcher.flags(&["--cluster-token", "bounds"]).flags(flags), dir: dir.to_owned() }
     }
 
     /// The directory that contains all data directories.

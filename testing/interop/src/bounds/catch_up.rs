@@ -1,8 +1,8 @@
 //! Checks that members catch up from the log on disk, and that a snapshot is not started again.
 
+use super::nodes::{Addresses, Node, Setup, disk_len_bytes};
+use super::wait::until;
 use super::{Check, SEGMENT_LEN_BYTES, put_segments, unless_exited};
-use crate::soak::nodes::{Addresses, Node, Setup, disk_len_bytes};
-use crate::soak::wait::until;
 use quorate_processes::{Process, free_address};
 use serde_json::json;
 use std::fs;

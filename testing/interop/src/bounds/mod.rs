@@ -1,19 +1,29 @@
-//! The short form: one check for each fault that needs hours to show with the default sizes.
+//! `cargo xtask trial bounds`: checks that disk space, memory and catching up stay within their bounds.
 //!
-//! Each check has its own cluster. They run at the same time, because they mostly wait.
+//! **Problem.** With the default sizes, files that are never deleted or a member that never catches up show only after
+//! hours. **Idea.** The nodes get small files and buffers, so that the same faults show within seconds. Each check has
+//! its own cluster. They run at the same time, because they mostly wait.
 
 mod cache;
 mod catch_up;
 mod disk;
+pub mod nodes;
+mod redis;
+pub mod values;
+pub mod wait;
 
-use super::nodes::{MIB, Node, Setup};
-use super::values::value;
-use super::wait::until;
 use crate::cluster::empty_dir;
+use crate::namespaces::{self, INSIDE};
+use nodes::{MIB, Node, Setup};
 use quorate_client::{Client, Error, Op, Txn};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::LocalSet;
+use values::value;
+use wait::until;
+use xtask::binary;
 
 /// The size of write buffers, of table files, and of the log in memory.
 const SEGMENT_LEN_BYTES: u64 = MIB;
@@ -22,11 +32,53 @@ const VALUE_LEN_BYTES: usize = 8 << 10;
 const BATCH_VALUES: u64 = 64;
 const BATCH_LEN_BYTES: u64 = BATCH_VALUES * VALUE_LEN_BYTES as u64;
 
-/// Runs all checks. `obstacle` says why this process cannot mount a file system.
+/// Runs all checks, in namespaces if this machine permits them.
 ///
 /// # Errors
-/// The names of the checks that failed.
-pub async fn run(binary: &Path, dir: &Path, obstacle: Option<String>) -> Result<(), String> {
+/// The names of the checks that failed, or an invalid argument.
+pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
+    let dir = root.join("target/bounds");
+    let run_here = |binary: &Path, obstacle| {
+        let outcome = block_on(run_checks(binary, &dir, obstacle));
+        outcome.map_err(|reason| format!("{reason}\nThe logs of the nodes are in {}", dir.display()))
+    };
+
+    let binary = match arguments {
+        [] => binary::build(root)?,
+        [flag, file] if flag == "--binary" => PathBuf::from(file),
+        [flag, file] if flag == INSIDE => {
+            return namespaces::furnish().and_then(|()| run_here(file.as_ref(), None));
+        }
+        _ => return Err("the only option is --binary FILE".to_owned()),
+    };
+    if let Some(reason) = namespaces::obstacle() {
+        return run_here(&binary, Some(reason));
+    }
+    match namespaces::enter("bounds", &[binary.into()])? {
+        0 => Ok(()),
+        code => Err(format!("the run inside the namespaces ended with exit code {code}")),
+    }
+}
+
+/// Runs a test on this thread. A signal drops the test, which kills its processes.
+fn block_on(test: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|source| format!("cannot start the async runtime: {source}"))?;
+    LocalSet::new().block_on(&runtime, async {
+        let listen = |kind| signal(kind).map_err(|source| format!("cannot handle signals: {source}"));
+        let mut interrupt = listen(SignalKind::interrupt())?;
+        let mut terminate = listen(SignalKind::terminate())?;
+        tokio::select! {
+            biased;
+            _ = interrupt.recv() => Err("interrupted".to_owned()),
+            _ = terminate.recv() => Err("terminated".to_owned()),
+            outcome = test => outcome,
+        }
+    })
+}
+
+/// `obstacle` says why this process cannot mount a file system.
+async fn run_checks(binary: &Path, dir: &Path, obstacle: Option<String>) -> Result<(), String> {
     empty_dir(dir)?;
     let check = |name| Check { name, binary, dir };
     let full_disk = async {
