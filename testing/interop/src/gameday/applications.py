@@ -62,6 +62,9 @@ class Application:
         """Yields what is lost or wrong, after all clients have stopped."""
         return ()
 
+    def reconcile(self):
+        """The steps of its manual after a restore of the cluster."""
+
 
 class Lists(Application):
     """Appends to one list for each node, in a keyspace that it shares with others."""
@@ -357,6 +360,15 @@ class Shop(Application):
         cart = json.dumps({"customer": f"{node}-{number}", "items": {"book": 1, **extra}}).encode()
         request = urllib.request.Request(f"{url}/checkout", cart, {"Idempotency-Key": f"order-{node}-{number}"})
         urllib.request.urlopen(request, timeout=TIMEOUT_S).close()
+
+    def reconcile(self):
+        self.programs["shop"].terminate()
+        self.programs["shop"].wait()
+        self.spawn("shop", self.command, env=self.variables)
+        until("the shop has started", lambda: not subprocess.run(["curl", "-fso/dev/null", "--max-time", "5", self.url]).returncode)
+
+        self.cluster.operate("quorate saga resume --because 'restored from a backup' --yes")
+        run([*self.command, "reconcile"], env=self.variables)
 
     def audit(self):
         try:

@@ -38,8 +38,22 @@ def run(command, **options):
     except subprocess.TimeoutExpired:
         raise Failed(f"`{shown}` does not end") from None
     if done.returncode:
-        raise Failed(f"`{shown}` fails: {' '.join(done.stdout.split())[-600:]}")
+        said = " ".join(done.stdout.split())
+        raise Failed(f"`{shown}` fails: {said if len(said) < 700 else f'{said[:300]} … {said[-400:]}'}")
     return done.stdout
+
+
+def run_logged(logs, title, command, **options):
+    """Like `run`. The command and its result go to the operator's log."""
+    with (logs / "operator.log").open("a", buffering=1) as log:
+        print(time.strftime("%T"), title, file=log)
+        try:
+            output = run(command, **options)
+        except Failed as error:
+            print(time.strftime("%T"), error, file=log)
+            raise
+        print(output, file=log)
+        return output
 
 
 def until(what, is_true, timeout_s=DEADLINE_S):
@@ -116,9 +130,7 @@ class Machine:
         run(f"umount --lazy '{self.disk}'")
 
     def ssh(self, line):
-        with self.log.with_name("operator.log").open("a") as log:
-            print(time.strftime("%T"), f"{self.name}$", line, file=log)
-        return run(self.command(line))
+        return run_logged(self.log.parent, f"{self.name}$ {line}", self.command(line))
 
     def command(self, line):
         mounts = {self.etc: "/etc/quorate", self.mounted: "/var/lib/quorate", self.dir / "backups": "/var/backups/quorate"}

@@ -1,5 +1,6 @@
 """The procedures, with the commands of the manual. Each one checks its result, and raises `Failed` if it cannot end."""
 
+import contextlib
 import datetime
 import itertools
 import json
@@ -53,6 +54,15 @@ def init(cluster, machines, *options):
     cluster.operate(f"rm {lists} && quorate init {' '.join([*hosts, *options])}")
 
 
+def check_status(cluster):
+    """On a busy computer, one slow response can fail the check. An operator would repeat it."""
+    for _ in range(3):
+        with contextlib.suppress(Failed):
+            return cluster.operate("quorate status --check")
+        time.sleep(3)
+    return cluster.operate("quorate status --check")
+
+
 def wait_until_placed(cluster):
     """Each shard of the bank has a leader, and three replicas. Each node in service has some."""
 
@@ -76,7 +86,8 @@ def moment():
 def wait_until_backed_up(cluster, at):
     def has_it():
         keyspaces = json.loads(cluster.operate("quorate backup status --json"))["keyspaces"]
-        ends_ms = [max((window["until_unix_ms"] for window in each["windows"]), default=0) for each in keyspaces]
+        with_log = [keyspace for keyspace in keyspaces if keyspace["name"] != "sessions"]
+        ends_ms = [max((window["until_unix_ms"] for window in each["windows"]), default=0) for each in with_log]
         return min(ends_ms) > datetime.datetime.fromisoformat(at).timestamp() * 1000
 
     until("the backup has the moment", has_it)
@@ -107,7 +118,7 @@ def nightly_snapshot(cluster):
 
 @procedure(refusal_if_degraded=NOT_HEALTHY)
 def rolling_restart(cluster):
-    cluster.operate("quorate status --check")
+    check_status(cluster)
     for machine in cluster.machines:
         machine.stop()
         machine.start()
@@ -116,7 +127,7 @@ def rolling_restart(cluster):
 
 @procedure(refusal_if_degraded=NOT_HEALTHY, warnings="member-")
 def replace_disks(cluster):
-    cluster.operate("quorate status --check")
+    check_status(cluster)
     for machine in cluster.machines:
         machine.stop()
         machine.wipe_disk()
@@ -177,6 +188,8 @@ def undo_keyspace(cluster):
 def restore_cluster(cluster):
     """All data is deleted by mistake. New disks get the moment before."""
     with cluster.load.paused():
+        # A causal keyspace has only snapshots, once an hour. This takes one now.
+        cluster.operate(f"quorate backup enable '{LIVE}/backup' --timeout 60s")
         at = moment()
         for user in "root", "bank", "sessions":
             cluster.redis(user).flushall()
@@ -191,6 +204,8 @@ def restore_cluster(cluster):
             machine.ssh("""sed -i 's/^cluster-token = .*/cluster-token = "restored"/' /etc/quorate/quorate.toml""")
 
         cluster.start()
+        for application in cluster.load.applications:
+            application.reconcile()
         cluster.operate(f"quorate backup enable '{LIVE}/second-backup' --timeout 60s")
 
 
