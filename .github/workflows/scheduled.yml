@@ -94,3 +94,8 @@ jobs:
             target/fuzz/*-crash-*
             target/fuzz/*-oom-*
             target/fuzz/*-timeout-*
+      - if: failure() && startsWith(matrix.command, 'gameday')
+        uses: actions/upload-artifact@v6
+        with:
+          name: gameday-${{ strategy.job-index }}
+          path: target/gameday/logs

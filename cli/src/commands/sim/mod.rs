@@ -168,6 +168,10 @@ impl Args {
             ));
         }
 
+        if self.require_coverage.is_some() && single_seed.is_some() {
+            return Err(Failure::BadInput("--require-coverage judges several runs: use it with --seeds".to_owned()));
+        }
+
         let scenarios = self.scenarios()?;
         let exit_reason = match single_seed {
             Some(seed) => single::run(self, &scenarios(seed), &self.again(seed))?,
@@ -182,6 +186,10 @@ impl Args {
     fn scenarios(&self) -> Result<Scenarios, Failure> {
         let Some(path) = &self.scenario else { return Ok(Box::new(self.drawn.scenarios()?)) };
         let scenario = self.drawn.with_bug(read(path)?)?;
+        if self.require_coverage.is_some() && scenario.reaches.is_none() {
+            let advice = "--require-coverage needs a scenario that names a coverage point in `reaches`";
+            return Err(Failure::BadInput(advice.to_owned()));
+        }
         Ok(Box::new(move |seed| scenario.variant(seed)))
     }
 

@@ -347,9 +347,22 @@ class Shop(Application):
             "QUORATE_CACERT": cluster.ca_file,
             "QUORATE_USER": f"{self.user}:{cluster.password_of(self.user)}",
         }
+        self.starts = 0
         options = ["--dir", LIVE / "shop", "--host", "10.77.0.1"]
         self.command = [sys.executable, "-B", ROOT / "examples/shop/shop.py", *options]
-        self.spawn("shop", self.command, env=self.variables)
+        self.start()
+
+    def start(self):
+        """It ends if a request of its setup times out. A service manager would start it again."""
+        log = self.cluster.logs / "shop.log"
+
+        def is_ready():
+            if "shop" not in self.programs or self.programs["shop"].poll() is not None:
+                self.spawn("shop", self.command, env=self.variables)
+            return log.read_text().count("The shop is ready") >= self.starts
+
+        self.starts += 1
+        until("the shop has started", is_ready)
 
     def connect(self, machine):
         return self.url
@@ -364,8 +377,7 @@ class Shop(Application):
     def reconcile(self):
         self.programs["shop"].terminate()
         self.programs["shop"].wait()
-        self.spawn("shop", self.command, env=self.variables)
-        until("the shop has started", lambda: not subprocess.run(["curl", "-fso/dev/null", "--max-time", "5", self.url]).returncode)
+        self.start()
 
         self.cluster.operate("quorate saga resume --because 'restored from a backup' --yes")
         run([*self.command, "reconcile"], env=self.variables)
@@ -424,6 +436,10 @@ class Client(threading.Thread):
         except ERRORS as error:
             self.note(began_at, f"{type(error).__name__}: {error}")
             # A new connection also uses a new password.
+            return None
+        # Otherwise, this thread would end, and its application would be checked no more.
+        except Exception as error:
+            self.application.violations.append(f"a step cannot use its response: {error!r}")
             return None
 
         self.succeeded_at = began_at

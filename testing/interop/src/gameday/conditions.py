@@ -12,7 +12,7 @@ from typing import Callable
 
 import redis
 from cluster import MEMBERS
-from machine import DISK_BYTES, MEMORY_BYTES, run
+from machine import DISK_BYTES, run
 
 CONDITIONS = {}
 PEERS = "ip saddr 10.77.0.11-10.77.0.16"
@@ -61,6 +61,7 @@ def repeating(action):
 
 @condition(CLUSTER, seconds=15)
 def none(cluster, machine):
+    """No fault."""
     yield
 
 
@@ -69,6 +70,7 @@ def none(cluster, machine):
 
 @condition(finding="node-down")
 def killed(cluster, machine):
+    """The node gets SIGKILL."""
     machine.stop(signal.SIGKILL)
     yield
     machine.start()
@@ -76,6 +78,7 @@ def killed(cluster, machine):
 
 @condition(finding="node-down", seconds=300)
 def away(cluster, machine):
+    """The node is stopped for five minutes."""
     machine.stop()
     yield
     machine.start()
@@ -83,6 +86,7 @@ def away(cluster, machine):
 
 @condition(finding="node-down")
 def frozen(cluster, machine):
+    """The node gets SIGSTOP."""
     machine.process.send_signal(signal.SIGSTOP)
     yield
     machine.process.send_signal(signal.SIGCONT)
@@ -90,6 +94,7 @@ def frozen(cluster, machine):
 
 @condition(finding="disk-full|node-failed|node-down")
 def disk_full(cluster, machine):
+    """Its disk has no free space."""
     # Unlike a large file, a smaller disk stays full when the node deletes something.
     run(f"mount -o remount,size=$(df --output=used -k '{machine.disk}' | tail -1 | tr -d ' ')k '{machine.disk}'")
     yield
@@ -98,6 +103,7 @@ def disk_full(cluster, machine):
 
 @condition(finding="disk-slow")
 def disk_slow(cluster, machine):
+    """Each sync takes 0.7 s."""
     machine.set_sync_delay(0.7)
     yield
     machine.set_sync_delay(0)
@@ -105,6 +111,7 @@ def disk_slow(cluster, machine):
 
 @condition(finding="disk-slow|node-failed")
 def disk_hung(cluster, machine):
+    """No sync ends."""
     machine.set_sync_delay(3600)
     yield
     machine.set_sync_delay(0)
@@ -112,6 +119,7 @@ def disk_hung(cluster, machine):
 
 @condition(finding="member-")
 def disk_empty(cluster, machine):
+    """The node restarts with an empty disk."""
     machine.stop(signal.SIGKILL)
     machine.wipe_disk()
     machine.start()
@@ -120,6 +128,7 @@ def disk_empty(cluster, machine):
 
 @condition(finding="member-")
 def disk_unmounted(cluster, machine):
+    """The node starts without its volume, which then comes back."""
     machine.stop()
     machine.mounted = machine.dir / "mount-point"
     machine.mounted.mkdir()
@@ -132,17 +141,19 @@ def disk_unmounted(cluster, machine):
 
 @condition()
 def half_memory(cluster, machine):
+    """The node restarts with half the memory."""
     machine.stop()
-    machine.memory_bytes = MEMORY_BYTES // 2
+    machine.memory_bytes //= 2
     machine.start()
     yield
     machine.stop()
-    machine.memory_bytes = MEMORY_BYTES
+    machine.memory_bytes *= 2
     machine.start()
 
 
 @condition()
 def no_cpu(cluster, machine):
+    """The node runs for 3 % of the time."""
     def run_briefly():
         machine.process.send_signal(signal.SIGSTOP)
         time.sleep(0.097)
@@ -155,6 +166,7 @@ def no_cpu(cluster, machine):
 
 @condition(finding="clock-wrong")
 def wrong_clock(cluster, machine):
+    """Its clock is two minutes behind."""
     machine.set_clock_ahead(-120)
     yield
     machine.set_clock_ahead(0)
@@ -162,6 +174,7 @@ def wrong_clock(cluster, machine):
 
 @condition(lease_slack_s=1.6)
 def jumping_clock(cluster, machine):
+    """Its clock jumps an hour ahead, and then two hours back."""
     machine.set_clock_ahead(3600, monotonic_s=0.8)
     time.sleep(4)
     machine.set_clock_ahead(-3600, monotonic_s=1.6)
@@ -174,6 +187,7 @@ def jumping_clock(cluster, machine):
 
 @condition()
 def drops_large_packets(cluster, machine):
+    """Its links to other nodes lose all packets of more than 1,000 bytes."""
     for other in cluster.machines:
         other.drop_packets(f"{PEERS if other is machine else f'ip saddr {machine.host}'} meta length gt 1000")
     yield
@@ -190,6 +204,7 @@ def links_cut(cluster, is_cut):
 
 @condition(finding="node-down|node-cut-off")
 def partitioned(cluster, machine):
+    """The node reaches no other node."""
     machine.is_cut_off = True
     with links_cut(cluster, lambda *ends: machine in ends):
         yield
@@ -197,6 +212,7 @@ def partitioned(cluster, machine):
 
 @condition(finding="node-down|node-cut-off")
 def receives_nothing(cluster, machine):
+    """No packet of another node reaches it."""
     machine.is_cut_off = True
     with links_cut(cluster, lambda _, receiver: receiver is machine):
         yield
@@ -204,6 +220,7 @@ def receives_nothing(cluster, machine):
 
 @condition(finding="node-down|node-cut-off")
 def sends_nothing(cluster, machine):
+    """None of its packets reaches another node."""
     machine.is_cut_off = True
     with links_cut(cluster, lambda sender, _: sender is machine):
         yield
@@ -219,6 +236,7 @@ def position(cluster, machine, other):
 
 @condition(CLUSTER, finding="link-broken")
 def broken_link(cluster, machine):
+    """Two nodes do not reach each other."""
     with links_cut(cluster, lambda *ends: {position(cluster, machine, end) for end in ends} == {0, 1}):
         yield
 
@@ -240,7 +258,7 @@ def bridge(cluster, machine):
 
 @condition(CLUSTER)
 def all_killed(cluster, machine):
-    """The procedure meets a cluster that has just come back."""
+    """All nodes get SIGKILL, and come back 15 s later, just before the procedure."""
     for each in cluster.machines:
         each.stop(signal.SIGKILL)
     time.sleep(15)
@@ -253,6 +271,7 @@ def all_killed(cluster, machine):
 
 @condition(CLIENT, seconds=40)
 def leaked_connections(cluster, machine):
+    """A client opens 8,000 connections, and leaves them idle."""
     context = ssl.create_default_context(cafile=cluster.ca_file)
     with contextlib.ExitStack() as leaked:
         # A node may refuse the rest.
@@ -267,6 +286,7 @@ def leaked_connections(cluster, machine):
 
 @condition(CLIENT, seconds=40, culprit="lists")
 def stale_password(cluster, machine):
+    """An application keeps using its former password."""
     cluster.operate("quorate user passwd lists:a-password-that-the-application-lacks")
     yield
     cluster.passwords["lists"] = "a-password-that-the-application-lacks"
@@ -274,6 +294,7 @@ def stale_password(cluster, machine):
 
 @condition(CLIENT, seconds=40, culprit="lists", finding=".")
 def slow_script(cluster, machine):
+    """A client repeats a script that computes for long."""
     client = cluster.redis("lists", machine)
 
     def run_script():

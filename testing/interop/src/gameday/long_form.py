@@ -32,13 +32,16 @@ def issue_certificate(cluster, name):
     return cert, key
 
 
-def require_certificates(cluster):
-    """Kubernetes can log in only with a certificate, and a node then requires one of all clients."""
+def prepare(cluster):
+    """Adapts the machines before they start."""
+    # Kubernetes can log in only with a certificate, and a node then requires one of all clients.
     cert, key = issue_certificate(cluster, "application")
     of_clients = {"QUORATE_CERT": cert, "QUORATE_KEY": key}
     os.environ.update(of_clients)
     for machine in cluster.machines:
         machine.variables = {**of_clients, "QUORATE_TRUSTED_CA_FILE": cluster.ca_file, "QUORATE_CLIENT_CERT_AUTH": "true"}
+        # The added applications bring more data, and a leak must have room to show as a trend.
+        machine.memory_bytes *= 2
 
 
 def add_tenant(cluster, name):

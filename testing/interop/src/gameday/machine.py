@@ -64,6 +64,10 @@ def until(what, is_true, timeout_s=DEADLINE_S):
         time.sleep(0.3)
 
 
+def last_line(log):
+    return log.read_text(errors="replace").strip().rpartition("\n")[2][-300:]
+
+
 def certificate():
     """The files of the certificate that all clients present. Only the long form has one."""
     return os.environ.get("QUORATE_CERT"), os.environ.get("QUORATE_KEY")
@@ -216,8 +220,7 @@ class Machine:
                 self.process.wait()
                 self.deaths.append("runs out of memory")
             elif self.process.poll():
-                last_line = self.log.read_text(errors="replace").strip().rpartition("\n")[2]
-                self.deaths.append(f"exits with {self.process.returncode}: {last_line[-300:]}")
+                self.deaths.append(f"exits with {self.process.returncode}: {last_line(self.log)}")
             else:
                 continue
 

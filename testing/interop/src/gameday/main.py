@@ -6,6 +6,7 @@ examples:
   cargo xtask gameday --seed 7                         the seed draws a pair and the node
   cargo xtask gameday --all --part 2/8 --resume        an eighth of all pairs, without those that have run
   cargo xtask gameday --minutes 60                     a soak test, with Kubernetes, Vault and Patroni
+  cargo xtask gameday --binary FILE none/nothing       test this program; the option must come first
 """
 
 import argparse
@@ -23,28 +24,31 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).parents[4] / "clients/python"))
 
-from cluster import build_template
+from cluster import TEMPLATE, build_template
 from conditions import CLIENT, CONDITIONS, NODE
 from machine import Failed, prepare_computer
 from procedures import PROCEDURES
 from verdict import Run
 
 KNOWN = tomllib.loads(Path(__file__).with_name("known.toml").read_text()).get("failure", [])
-RESULTS = Path("results.json")
+# It goes with the template, so no result is from another program.
+RESULTS = TEMPLATE / "results.json"
 MARKS = {"passed": ".", "refused": "r", "known": "k", "FAILED": "F", "FIXED": "!"}
 # The name of a long run in known.toml, and what it repeats by default: a crash during a job, a new member, and rest.
 LONG = "long"
 SOAK = ["killed/import-dump", "none/nothing", "disk-empty/nothing", "none/nothing"]
 
 
-def is_combined(condition, procedure):
-    # A procedure adds nothing to the mistake of a client.
-    if CONDITIONS[condition].subject == CLIENT:
-        return procedure == "nothing"
-    return CONDITIONS[condition].subject != NODE or not PROCEDURES[procedure].replaces_all_nodes
+def reason_against(condition, procedure):
+    """Why these two are not combined, or `None`."""
+    if CONDITIONS[condition].subject == CLIENT and procedure != "nothing":
+        return "a procedure adds nothing to the mistake of a client"
+    if CONDITIONS[condition].subject == NODE and PROCEDURES[procedure].replaces_all_nodes:
+        return "the procedure would end the condition, because it replaces all nodes"
+    return None
 
 
-PAIRS = ["/".join(pair) for pair in itertools.product(CONDITIONS, PROCEDURES) if is_combined(*pair)]
+PAIRS = ["/".join(pair) for pair in itertools.product(CONDITIONS, PROCEDURES) if not reason_against(*pair)]
 
 
 def each_once():
@@ -52,7 +56,7 @@ def each_once():
     waiting = list(PROCEDURES)
     pairs = []
     for condition in CONDITIONS:
-        procedure = next((name for name in waiting if is_combined(condition, name)), "nothing")
+        procedure = next((name for name in waiting if not reason_against(condition, name)), "nothing")
         waiting = [name for name in waiting if name != procedure]
         pairs.append(f"{condition}/{procedure}")
 
@@ -69,34 +73,59 @@ def parse_arguments():
     add("--each", action="store_true", help="each condition and each procedure once")
     add("--all", action="store_true", help=f"all {len(PAIRS)} pairs")
     add("--part", default="1/1", metavar="K/N", help="only this part of the selection")
-    add("--resume", action="store_true", help="keep the results of the last call, and skip its pairs")
+    add("--resume", action="store_true", help="repeat no pair that has run with this program and seed")
     add("--minutes", type=int, metavar="N", help="the long form: repeat the pairs on one cluster, with more applications")
     add("--list", action="store_true", help="print the conditions and procedures")
-    arguments = parser.parse_args()
+    arguments = parser.parse_intermixed_args()
 
     if arguments.list:
-        print(f"conditions: {' '.join(CONDITIONS)}\nprocedures: {' '.join(PROCEDURES)}")
+        print_tables()
         sys.exit()
+    try:
+        arguments.pairs = select(arguments)
+    except ValueError as error:
+        parser.error(str(error))
+    return arguments
+
+
+def print_tables():
+    for title, table in ("conditions", CONDITIONS), ("procedures", PROCEDURES):
+        print(f"{title}:")
+        for name, entry in table.items():
+            print(f"  {name:21}{entry.apply.__doc__ or ''}".rstrip())
+
+
+def select(arguments):
+    """The pairs that the arguments stand for."""
     part = re.fullmatch(r"(\d+)/(\d+)", arguments.part)
     if not part or not 1 <= int(part[1]) <= int(part[2]):
-        parser.error("--part needs two numbers, as in 2/8")
+        raise ValueError("--part needs two numbers, as in 2/8")
+    if arguments.minutes is not None and (arguments.minutes < 1 or arguments.resume):
+        raise ValueError("--minutes must be at least 1, and cannot be resumed")
 
     patterns = arguments.pairs + ["*"] * arguments.all + each_once() * arguments.each
-    if arguments.minutes is not None and arguments.minutes < 1:
-        parser.error("--minutes must be at least 1")
-    if arguments.minutes and not patterns:
-        arguments.pairs = SOAK
-        return arguments
-    if not patterns and arguments.seed is None:
-        parser.error("name a pair, or use --seed, --each, --all or --minutes")
-    for pattern in patterns:
-        if not fnmatch.filter(PAIRS, pattern):
-            parser.error(f"no pair matches {pattern}: --list shows the names")
+    if patterns:
+        pairs = list(dict.fromkeys(pair for pattern in patterns for pair in matching(pattern)))
+    elif arguments.minutes:
+        pairs = SOAK
+    elif arguments.seed is not None:
+        pairs = [random.Random(arguments.seed).choice(PAIRS)]
+    else:
+        raise ValueError("name a pair, or use --seed, --each, --all or --minutes")
 
-    pairs = dict.fromkeys(pair for pattern in patterns for pair in fnmatch.filter(PAIRS, pattern))
-    pairs = list(pairs) or [random.Random(arguments.seed).choice(PAIRS)]
-    arguments.pairs = pairs[int(part[1]) - 1 :: int(part[2])]
-    return arguments
+    if int(part[1]) > len(pairs):
+        raise ValueError(f"the part {arguments.part} is empty: the selection has only {len(pairs)} pairs")
+    return pairs[int(part[1]) - 1 :: int(part[2])]
+
+
+def matching(pattern):
+    if pairs := fnmatch.filter(PAIRS, pattern):
+        return pairs
+
+    condition, _, procedure = pattern.partition("/")
+    if condition in CONDITIONS and procedure in PROCEDURES:
+        raise ValueError(f"{pattern} is no pair: {reason_against(condition, procedure)}")
+    raise ValueError(f"no pair matches {pattern}: --list shows the names")
 
 
 def judge(names, symptoms, refusal):
@@ -109,40 +138,74 @@ def judge(names, symptoms, refusal):
     certain = [failure for failure in listed if not failure.get("sometimes")]
     gone = [failure for failure in certain if not any(re.search(failure["symptom"], symptom) for symptom in symptoms)]
     if gone:
-        return "FIXED", [f"remove it from known.toml: {failure['cause']}" for failure in gone]
+        return "FIXED", [f"known.toml lists this fault, but it has not shown: {failure['cause']}" for failure in gone]
     if symptoms:
         return "known", symptoms
     return ("refused", [refusal]) if refusal else ("passed", [])
 
 
+def name_of(pairs, minutes):
+    return LONG if minutes else pairs[0]
+
+
+def logs_of(name):
+    return Path("logs", name.replace("/", ".")).absolute()
+
+
+def command_line(pairs, minutes, seed):
+    options = [f"--{option} {value}" for option, value in [("minutes", minutes), ("seed", seed)] if value is not None]
+    return " ".join(["cargo xtask gameday", *pairs, *options])
+
+
 def play(pairs, minutes, seed):
-    name = LONG if minutes else pairs[0]
-    logs = Path("logs", name.replace("/", ".")).absolute()
+    """Returns what was seen. It is judged later, so that a resumed call uses the present list of known failures."""
+    logs = logs_of(name_of(pairs, minutes))
     shutil.rmtree(logs, ignore_errors=True)
     logs.mkdir(parents=True)
 
     began_at = time.monotonic()
     run = Run(pairs, minutes, seed, logs)
     symptoms = run.play()
-    result, lines = judge([name, *pairs], symptoms, run.refusal)
+    if not symptoms and not minutes:
+        shutil.rmtree(logs)
+    return {"symptoms": symptoms, "refusal": run.refusal, "seconds": time.monotonic() - began_at}
 
-    print(f"{result:8}{time.monotonic() - began_at:4.0f} s  {name}")
+
+def report(pairs, minutes, seed, seen):
+    """Prints and returns the result of a run."""
+    name = name_of(pairs, minutes)
+    result, lines = judge([name, *pairs], seen["symptoms"], seen["refusal"])
+    if result.isupper():
+        lines += [f"logs: {logs_of(name)}"] * bool(seen["symptoms"]) + [f"again: {command_line(pairs, minutes, seed)}"]
+
+    print(f"{result:8}{seen['seconds']:4.0f} s  {name}")
     for line in lines:
         print(f"{'':16}{line}")
-    if result.isupper():
-        options = [f"--{option} {value}" for option, value in [("minutes", minutes), ("seed", seed)] if value is not None]
-        print(f"{'':16}logs: {logs}\n{'':16}again: cargo xtask gameday {' '.join(pairs + options)}")
-    elif not symptoms and not minutes:
-        shutil.rmtree(logs)
     return result
 
 
+def play_each(arguments):
+    """Returns the result for each pair. The file keeps all runs of the present program, also those of other calls."""
+    kept = json.loads(RESULTS.read_text()) if RESULTS.exists() else {}
+    results = {}
+    for number, pair in enumerate(arguments.pairs, 1):
+        again = command_line([pair], None, arguments.seed)
+        if not (arguments.resume and again in kept):
+            if sys.stdout.isatty():
+                print(f"{number} of {len(arguments.pairs)}: {pair}", end="\r")
+            kept[again] = play([pair], None, arguments.seed)
+            RESULTS.write_text(json.dumps(kept, indent=2))
+        results[pair] = report([pair], None, arguments.seed, kept[again])
+    return results
+
+
 def print_matrix(results):
+    procedures = [procedure for procedure in PROCEDURES if fnmatch.filter(results, f"*/{procedure}")]
     print()
-    for column, procedure in enumerate(PROCEDURES):
+    for column, procedure in enumerate(procedures):
         print(f"{'':21}{'| ' * column}{procedure}")
     for condition in CONDITIONS:
-        marks = [MARKS.get(results.get(f"{condition}/{procedure}"), " ") for procedure in PROCEDURES]
+        marks = [MARKS.get(results.get(f"{condition}/{procedure}"), " ") for procedure in procedures]
         if set(marks) != {" "}:
             print(f"{condition:21}{' '.join(marks)}".rstrip())
     print("\n" + "   ".join(f"{mark} {result}" for result, mark in MARKS.items()))
@@ -160,14 +223,10 @@ def main():
     build_template(arguments.program)
 
     if arguments.minutes:
-        return play(arguments.pairs, arguments.minutes, arguments.seed).isupper()
+        run = arguments.pairs, arguments.minutes, arguments.seed
+        return report(*run, play(*run)).isupper()
 
-    results = json.loads(RESULTS.read_text()) if arguments.resume and RESULTS.exists() else {}
-    for pair in arguments.pairs:
-        if pair not in results:
-            results[pair] = play([pair], None, arguments.seed)
-            RESULTS.write_text(json.dumps(results, indent=2))
-
+    results = play_each(arguments)
     print_matrix(results)
     return any(result.isupper() for result in results.values())
 

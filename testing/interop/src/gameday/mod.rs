@@ -33,6 +33,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [flag, file] if flag == trends::FLAG => trends::run(file),
         [flag, python, path, arguments @ ..] if flag == INSIDE => inside(root, python, path, arguments),
         [flag, file, arguments @ ..] if flag == "--binary" => outside(root, &PathBuf::from(file), arguments),
+        // A text needs no program, so any file will do.
+        [flag] if ["--help", "-h", "--list"].contains(&flag.as_str()) => outside(root, root, arguments),
         arguments => outside(root, &binary::build_optimized(root, "release")?, arguments),
     }
 }

@@ -106,11 +106,12 @@ def undo(cluster, keyspace, user, keys, selection):
 
 @procedure()
 def nothing(cluster):
-    pass
+    """No procedure."""
 
 
 @procedure()
 def nightly_snapshot(cluster):
+    """Runs the backup service that `quorate init` writes."""
     machine = cluster.serving()[0]
     save = unit_command(cluster.files / "backup/quorate-backup.service", "ExecStart")
     machine.ssh(f"set -a; . /etc/quorate/client.env; {save}")
@@ -118,6 +119,7 @@ def nightly_snapshot(cluster):
 
 @procedure(refusal_if_degraded=NOT_HEALTHY)
 def rolling_restart(cluster):
+    """Restarts each node in turn."""
     check_status(cluster)
     for machine in cluster.machines:
         machine.stop()
@@ -127,6 +129,7 @@ def rolling_restart(cluster):
 
 @procedure(refusal_if_degraded=NOT_HEALTHY, warnings="member-")
 def replace_disks(cluster):
+    """Gives each node an empty disk in turn."""
     check_status(cluster)
     for machine in cluster.machines:
         machine.stop()
@@ -141,8 +144,9 @@ def replace_disks(cluster):
 
 @procedure(refusal_if_degraded=r"does not respond|is down|quorum", warnings="member-")
 def add_and_remove(cluster):
+    """Adds a sixth node, and removes it."""
     new = Machine(MEMBERS + 1, LIVE, cluster.logs)
-    new.variables = cluster.machines[0].variables
+    new.variables, new.memory_bytes = cluster.machines[0].variables, cluster.machines[0].memory_bytes
     cluster.machines.append(new)
     init(cluster, cluster.machines)
     cluster.operate(f"quorate member add http://{new.host}:2380")
@@ -160,16 +164,19 @@ def add_and_remove(cluster):
 
 @procedure()
 def undo_key(cluster):
+    """Brings one deleted key back."""
     undo(cluster, "redis", "root", ["order:1"], "--prefix order:1 --missing")
 
 
 @procedure()
 def undo_prefix(cluster):
+    """Brings the keys with one prefix back."""
     undo(cluster, "bank", "bank", [f"order:{number}" for number in range(100)], "--prefix order:")
 
 
 @procedure()
 def undo_keyspace(cluster):
+    """Takes a keyspace of Redis data back, and one of etcd keys."""
     began_at = time.monotonic()
     try:
         undo(cluster, "team-jobs", "team", [f"order:{number}" for number in range(100)], "")
@@ -211,12 +218,14 @@ def restore_cluster(cluster):
 
 @procedure(refusal_if_degraded=r"does not respond|is down")
 def split(cluster):
+    """Doubles the shards of the bank."""
     cluster.operate("quorate keyspace split bank --shards 6 --timeout 120s")
     until("the keyspace has 6 shards", lambda: len(cluster.keyspace("bank")["shards"]) == 6)
 
 
 @procedure(refusal_if_degraded=r"does not respond|is down", refusal=NO_ROOM)
 def convert(cluster):
+    """Changes the consistency levels of two keyspaces."""
     cluster.operate("quorate keyspace alter sessions --level linearizable --unset writes --unset local_conditions --yes")
     for level in "sequential", "linearizable":
         cluster.operate(f"quorate keyspace alter patroni --level {level} --yes")
@@ -224,6 +233,7 @@ def convert(cluster):
 
 @procedure(refusal=NO_ROOM)
 def import_dump(cluster):
+    """Saves the cache as a file, and imports that into a new keyspace."""
     # The name of a deleted keyspace is free only when all nodes have confirmed that.
     name = f"imported-{time.monotonic():.0f}"
     cluster.operate(f"""
@@ -236,7 +246,7 @@ def import_dump(cluster):
 
 @procedure(warnings=".")
 def rotate_password(cluster):
-    """Deploying the new password takes the application half a minute."""
+    """Changes a password. The application gets the new one half a minute later."""
     cluster.operate("quorate user passwd settings:the-next-password")
     time.sleep(30)
     cluster.passwords["settings"] = "the-next-password"
@@ -244,6 +254,7 @@ def rotate_password(cluster):
 
 @procedure()
 def renew_certificates(cluster):
+    """Gives all nodes new certificates while they run."""
     init(cluster, cluster.machines, "--renew")
     for machine in cluster.machines:
         cluster.install_files(machine)
@@ -251,7 +262,7 @@ def renew_certificates(cluster):
 
 @procedure(errors=r"OutOfMemory|OOM", warnings="memory-|requests-fail")
 def grow_and_delete(cluster):
-    """Writes through each node in turn, so also through those without a replica of the key."""
+    """Writes through all nodes, also those without a replica, until that is refused. Then it deletes the data."""
     clients = itertools.cycle([cluster.redis("bank", machine) for machine in cluster.serving()])
     batches = []
     try:

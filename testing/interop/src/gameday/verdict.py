@@ -5,12 +5,13 @@ import random
 import re
 import threading
 import time
+import traceback
 
 import cluster as reference
 import long_form
 from applications import APPLICATIONS, ERRORS, Load
 from conditions import CONDITIONS, NODE, repeating
-from machine import MIB, Failed, until
+from machine import MIB, Failed, last_line, until
 from procedures import PROCEDURES, Lost, expect_values
 
 # How long the cluster may take to notice a condition.
@@ -49,17 +50,27 @@ class Run:
     def report(self, rule, subject, details=""):
         """Keeps the first symptom for each rule and subject."""
         with self.lock:
-            self.symptoms.setdefault((rule, subject), f"{rule}: {subject} {details}".strip())
+            if (rule, subject) not in self.symptoms:
+                self.symptoms[rule, subject] = f"{rule}: {subject} {details}".strip()
+                self.note(self.symptoms[rule, subject])
+
+    def note(self, event):
+        with (self.logs / "run.log").open("a") as log:
+            print(time.strftime("%T"), event, file=log)
 
     def play(self):
         with reference.from_template(self.logs) as self.cluster:
             try:
                 if self.minutes:
-                    long_form.require_certificates(self.cluster)
+                    long_form.prepare(self.cluster)
                 self.cluster.start()
                 self.play_under_load()
             except ERRORS as error:
                 self.report("broken", "the run cannot continue:", str(error))
+            # A mistake in one entry, or a response that it does not expect, must not end the other pairs.
+            except Exception as error:
+                traceback.print_exc()
+                self.report("broken", "the run has an error:", repr(error))
             self.check_deaths()
         return list(self.symptoms.values())
 
@@ -117,17 +128,21 @@ class Run:
         machine.is_in_service = self.condition.subject != NODE
         self.hurry()
 
+        self.note(f"the condition {self.condition.apply.__name__} begins on {machine.name}")
         with self.condition.apply(self.cluster, machine):
             began_at = time.monotonic()
             grace_s = GRACE_S if self.is_degraded() else 0
             self.counts_from = began_at + grace_s
             with repeating(self.observe):
                 time.sleep(grace_s)
+                self.note(f"the procedure {self.procedure.apply.__name__} begins")
                 self.run_procedure()
+                self.note("the procedure has ended")
                 # An outage that the procedure leaves behind must have time to show.
                 time.sleep(max(began_at + self.condition.seconds - time.monotonic(), OUTAGE_S + 3))
                 self.expect_finding()
             self.hurry()
+        self.note("the condition has ended")
 
     def hurry(self):
         """Requests are in flight when the condition begins and ends."""
@@ -140,7 +155,7 @@ class Run:
         try:
             until("health names it", lambda: not expected or any(re.match(expected, kind) for kind in set(self.warnings)), 30)
         except Failed:
-            self.report("health", f"has no warning like `{expected}`, but", " ".join(sorted(self.warnings)) or "none at all")
+            self.report("health", f"has no warning like `{expected}`, but", " ".join(sorted(self.warnings)) or "at most notes")
 
     def run_procedure(self):
         """Rule 4: a procedure ends, or refuses as its table expects."""
@@ -255,7 +270,7 @@ class Run:
         """What is not normal yet, or `None`."""
         for name, program in self.load.programs().items():
             if program.poll() is not None:
-                raise Failed(f"a program has ended: see {name}.log")
+                raise Failed(f"{name} has ended: {last_line(self.logs / f'{name}.log')}")
         for client in self.load.unserved_since(moment):
             return f"{client.application.name} fails on {client.machine.name}: {client.error}"
 
