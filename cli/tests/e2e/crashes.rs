@@ -2,10 +2,12 @@
 
 use crate::cluster::{Cluster, NODES, launcher, others};
 use crate::load::Load;
+use crate::process::TIMEOUT;
+use quorate_client::WatchOptions;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// How long the load runs before something happens to it.
 const BEFORE: Duration = Duration::from_millis(300);
@@ -96,4 +98,25 @@ async fn gap_around_kill(cluster: &mut Cluster, leader: usize) -> Duration {
     // A committed write may be acknowledged a moment after the kill, so the longest pause after the kill counts.
     let around = done_at.windows(2).filter(|pair| pair[1] >= killed_at);
     around.map(|pair| pair[1] - pair[0]).max().expect("writes go on after the kill")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_outlasts_its_token_and_its_node() {
+    const TOKEN_TTL_S: u64 = 2;
+    let ttl = format!("{TOKEN_TTL_S}s");
+    let mut cluster = Cluster::start(&launcher().nodes(1).flags(&["--auth-token-ttl", &ttl]));
+    cluster.run("kv put color red");
+    let options = WatchOptions { start_revision: 1, ..WatchOptions::default() };
+    let mut watcher = cluster.client(&[0], Duration::from_secs(1)).watch("color", options);
+    assert_eq!(watcher.next().await.unwrap().events.len(), 1);
+
+    // The token expires, so the watch must log in again after the restart.
+    sleep(Duration::from_secs(TOKEN_TTL_S + 1)).await;
+    cluster[0].kill();
+    let watching = tokio::spawn(async move { watcher.next().await });
+    cluster[0].start();
+    cluster.run("kv put color green");
+
+    let update = timeout(TIMEOUT, watching).await.unwrap().unwrap().unwrap();
+    assert_eq!(update.events[0].kv.as_ref().unwrap().value, "green");
 }

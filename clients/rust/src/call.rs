@@ -402,7 +402,7 @@ impl Core {
 
     async fn log_in(&self, deadline: Instant) -> Result<(), Error> {
         let Some(user) = &self.config.user else { return Ok(()) };
-        *locked(&self.token) = None;
+        self.forget_token();
         let send = |channel: Channel, headers: Request<()>| -> Sending<'_> {
             let name = user.name.clone();
             let password = user.password.clone();
@@ -421,9 +421,13 @@ impl Core {
         }
     }
 
+    pub(crate) fn forget_token(&self) {
+        *locked(&self.token) = None;
+    }
+
     /// Whether the client should log in again.
-    fn token_was_rejected(&self, status: &Status) -> bool {
-        let stale = ["user name is empty", "revision of auth store is old"];
+    pub(crate) fn token_was_rejected(&self, status: &Status) -> bool {
+        let stale = ["user name is empty", "invalid auth token", "revision of auth store is old"];
         self.config.user.is_some()
             && (status.code() == Code::Unauthenticated
                 || stale.iter().any(|text| status.message().ends_with(text)))

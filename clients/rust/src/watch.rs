@@ -57,6 +57,8 @@ pub struct Watcher {
     connection: Option<Connection>,
     /// Since the last success.
     failures: u32,
+    /// Whether it has logged in again, and no server has accepted the watch since.
+    has_new_login: bool,
 }
 
 struct Connection {
@@ -68,7 +70,7 @@ struct Connection {
 impl Watcher {
     pub(crate) fn new(core: Arc<Core>, keys: Keys, options: WatchOptions) -> Self {
         let next_revision = options.start_revision;
-        Watcher { core, keys, options, next_revision, connection: None, failures: 0 }
+        Watcher { core, keys, options, next_revision, connection: None, failures: 0, has_new_login: false }
     }
 
     /// Waits for the next update, and reconnects as often as necessary. This is cancel-safe.
@@ -89,6 +91,7 @@ impl Watcher {
                 }
                 Ok(None) => self.on_break(endpoint),
                 Err(status) if may_resume(&status) => self.on_break(endpoint),
+                Err(status) if self.logs_in_again(&status) => {}
                 Err(source) => return Err(Error::Refused { call: "watch", source }),
             }
         }
@@ -120,8 +123,12 @@ impl Watcher {
         }
         if response.canceled {
             self.connection = None;
+            if self.logs_in_again(&Status::cancelled(&response.cancel_reason)) {
+                return Ok(None);
+            }
             return Err(Error::WatchEnded { reason: response.cancel_reason });
         }
+        self.has_new_login = false;
         let revision = response.header.map_or(0, |header| header.revision);
         if response.created {
             if self.next_revision == 0 {
@@ -134,6 +141,18 @@ impl Watcher {
         let delivered = response.events.last().and_then(|event| event.kv.as_ref()).map(|kv| kv.mod_revision);
         self.next_revision = self.next_revision.max(delivered.unwrap_or(revision) + 1);
         Ok(Some(Update { revision, events: response.events }))
+    }
+
+    /// A watch lasts longer than a token. If the server has rejected that, the next connection gets a new one.
+    fn logs_in_again(&mut self, status: &Status) -> bool {
+        if self.has_new_login || !self.core.token_was_rejected(status) {
+            return false;
+        }
+
+        self.core.forget_token();
+        self.connection = None;
+        self.has_new_login = true;
+        true
     }
 
     fn on_break(&mut self, endpoint: usize) {
@@ -169,6 +188,7 @@ impl Watcher {
                     self.connection =
                         Some(Connection { endpoint, requests, responses: response.into_inner() });
                 }
+                Ok(Err(status)) if self.logs_in_again(&status) => {}
                 Ok(Err(source)) if !may_resume(&source) => {
                     return Err(Error::Refused { call: "watch", source });
                 }
