@@ -31,6 +31,7 @@ jobs:
           - gameday --all --part 7/8
           - gameday --all --part 8/8
           - gameday --minutes 60
+          - gameday --minutes 1 none/rolling-restart none/undo-keyspace
           - trial backup
           - compat chaos-clients
           - compat chart

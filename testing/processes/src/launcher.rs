@@ -8,8 +8,8 @@ use std::path::Path;
 /// Describes a cluster, and starts it.
 ///
 /// By default, it has three nodes on free ports of loopback, and a temporary directory that is deleted with it.
-/// The nodes require logins: see [`crate::ROOT_PASSWORD`]. They are set to unequal numbers of cores, unless the environment
-/// has `QUORATE_CORES`.
+/// The nodes require logins: see [`crate::ROOT_PASSWORD`]. They are set to unequal numbers of cores, unless the
+/// environment has `QUORATE_CORES`.
 #[derive(Clone)]
 #[must_use]
 pub struct Launcher {

@@ -169,7 +169,9 @@ impl Args {
         }
 
         if self.require_coverage.is_some() && single_seed.is_some() {
-            return Err(Failure::BadInput("--require-coverage judges several runs: use it with --seeds".to_owned()));
+            return Err(Failure::BadInput(
+                "--require-coverage judges several runs: use it with --seeds".to_owned(),
+            ));
         }
 
         let scenarios = self.scenarios()?;

@@ -156,7 +156,7 @@ class Sessions(Application):
         is_lasting = number % 5 == 0
         session = self.session(cache)
         session["cart"] = number
-        session.set_expiry(3600 if is_lasting else 10)
+        session.set_expiry(30 * 86_400 if is_lasting else 10)
         session.save()
         if is_lasting:
             self.lasting.append((session.session_key, number))
@@ -208,18 +208,19 @@ class Tokens(Application):
 
     def __init__(self, cluster):
         super().__init__(cluster)
-        # For each node: its last key, and when the write was acknowledged.
-        self.written = {}
+        # For each node: the keys that are not checked yet, and when each write was acknowledged.
+        self.written = collections.defaultdict(collections.deque)
 
     def step(self, client, node, number):
-        key, written_at = self.written.get(node, ("list:token", time.monotonic()))
-        age_s = time.monotonic() - written_at
-        if client.exists(key) and age_s > self.ttl_s + self.slack_s:
-            self.violations.append(f"a key that lives for {self.ttl_s} s is there after {age_s:.0f} s")
+        written = self.written[node]
+        while written and (age_s := time.monotonic() - written[0][1]) > self.ttl_s + self.slack_s:
+            if client.exists(written[0][0]):
+                self.violations.append(f"a key that lives for {self.ttl_s} s is there after {age_s:.0f} s")
+            written.popleft()
 
         key = f"list:token:{node}:{number}"
         client.set(key, 1, ex=self.ttl_s)
-        self.written[node] = key, time.monotonic()
+        written.append((key, time.monotonic()))
 
 
 class Settings(Application):
@@ -229,22 +230,21 @@ class Settings(Application):
 
     def __init__(self, cluster):
         super().__init__(cluster)
-        self.acknowledged = {}
+        self.acknowledged = set()
 
     def connect(self, machine):
         return self.cluster.http(self.user, machine, timeout=TIMEOUT_S, retry_for=0)
 
     def step(self, client, node, number):
-        client.request("POST", "/v3/kv/put", {"key": encoded(f"settings/{node}"), "value": encoded(str(number))})
-        self.acknowledged[node] = number
+        key = encoded(f"settings/{node}/{number}")
+        client.request("POST", "/v3/kv/put", {"key": key, "value": key})
+        self.acknowledged.add(key)
 
     def audit(self):
-        client = self.cluster.http(self.user)
-        for node, number in self.acknowledged.items():
-            pairs = client.request("POST", "/v3/kv/range", {"key": encoded(f"settings/{node}")}).get("kvs")
-            found = int(base64.b64decode(pairs[0]["value"])) if pairs else -1
-            if found < number:
-                yield f"the setting of {node} is {found}, but {number} was acknowledged"
+        prefix = {"key": encoded("settings/"), "range_end": encoded("settings0")}
+        pairs = self.cluster.http(self.user).request("POST", "/v3/kv/range", prefix).get("kvs", [])
+        if missing := self.acknowledged - {pair["key"] for pair in pairs if pair["value"] == pair["key"]}:
+            yield f"{len(missing)} of {len(self.acknowledged)} settings are missing or wrong"
 
 
 class Histories(Application):
@@ -406,6 +406,8 @@ class Client(threading.Thread):
         self.failing_since = None
         self.wronged_since = None
         self.error = None
+        # For each step that could expect service: when it began, and its error if it has one.
+        self.outcomes = []
         # Ends its pause.
         self.is_due = threading.Event()
         # It is held during a step.
@@ -443,6 +445,7 @@ class Client(threading.Thread):
             return None
 
         self.succeeded_at = began_at
+        self.outcomes.append((began_at, None))
         self.failing_since = self.wronged_since = None
         return connection
 
@@ -450,6 +453,8 @@ class Client(threading.Thread):
         self.error = error
         self.failing_since = self.failing_since or began_at
         self.wronged_since = (self.wronged_since or began_at) if self.expects_service() else None
+        if self.wronged_since:
+            self.outcomes.append((began_at, error))
         with (self.application.cluster.logs / "clients.log").open("a") as log:
             print(time.strftime("%T"), self.application.name, self.machine.name, error, file=log)
 

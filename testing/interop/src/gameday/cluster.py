@@ -12,7 +12,7 @@ from pathlib import Path
 
 import quorate
 import redis
-from machine import MEMORY_BYTES, MIB, Failed, Machine, certificate, run, until
+from machine import MEMORY_BYTES, MIB, Failed, Machine, certificate, run, run_logged, until
 
 MEMBERS = 5
 # The share of `memory-limit` that the data takes on the fullest node, and the part of it that all nodes have.
@@ -72,6 +72,7 @@ class Cluster:
         self.undone = {}
         # The applications, once they run.
         self.load = None
+        self.rule_of = lambda machine: None
 
     def __enter__(self):
         return self
@@ -96,10 +97,7 @@ class Cluster:
         for line in lines.strip().splitlines():
             settings = (self.files / "client.env").read_text().splitlines() if self.files.exists() else []
             variables = dict(setting.split("=", 1) for setting in settings if not setting.startswith("#"))
-            with (self.logs / "operator.log").open("a") as log:
-                print(time.strftime("%T"), "$", line.strip(), file=log, flush=True)
-                output = run(line.strip(), cwd=LIVE, env={**os.environ, **variables})
-                print(output, file=log)
+            output = run_logged(self.logs, f"$ {line.strip()}", line.strip(), cwd=LIVE, env={**os.environ, **variables})
         return output
 
     def install_files(self, machine):
@@ -108,11 +106,26 @@ class Cluster:
     def serving(self):
         return [machine for machine in self.machines if machine.is_in_service]
 
+    def add(self, machine):
+        """It is like the others, also in the faults of the network."""
+        machine.variables, machine.memory_bytes = self.machines[0].variables, self.machines[0].memory_bytes
+        self.machines.append(machine)
+        self.drop_packets(self.rule_of)
+
+    def drop_packets(self, rule_of):
+        """Each machine drops the packets that match the rule `rule_of(machine)` of nftables, if there is one."""
+        self.rule_of = rule_of
+        for machine in self.machines:
+            machine.drop_packets(rule_of(machine))
+
     def cut_links(self, is_cut):
         """Drops the packets of each link for which `is_cut(sender, receiver)` holds, and of no other one."""
-        for receiver in self.machines:
+
+        def rule_of(receiver):
             senders = [sender.host for sender in self.machines if sender is not receiver and is_cut(sender, receiver)]
-            receiver.drop_packets(senders and f"ip saddr {{ {', '.join(senders)} }}")
+            return senders and f"ip saddr {{ {', '.join(senders)} }}"
+
+        self.drop_packets(rule_of)
 
     def password_of(self, user):
         if user == "root":

@@ -32,6 +32,8 @@ class Condition:
     seconds: int = 30
     # How much earlier leases may expire.
     lease_slack_s: float = 0
+    # A long run has it only once, because it leaves the cluster changed.
+    once: bool = False
 
 
 def condition(*options, **named):
@@ -126,7 +128,7 @@ def disk_empty(cluster, machine):
     yield
 
 
-@condition(finding="member-")
+@condition(finding="member-", once=True)
 def disk_unmounted(cluster, machine):
     """The node starts without its volume, which then comes back."""
     machine.stop()
@@ -172,7 +174,7 @@ def wrong_clock(cluster, machine):
     machine.set_clock_ahead(0)
 
 
-@condition(lease_slack_s=1.6)
+@condition(lease_slack_s=1.6, once=True)
 def jumping_clock(cluster, machine):
     """Its clock jumps an hour ahead, and then two hours back."""
     machine.set_clock_ahead(3600, monotonic_s=0.8)
@@ -188,11 +190,9 @@ def jumping_clock(cluster, machine):
 @condition()
 def drops_large_packets(cluster, machine):
     """Its links to other nodes lose all packets of more than 1,000 bytes."""
-    for other in cluster.machines:
-        other.drop_packets(f"{PEERS if other is machine else f'ip saddr {machine.host}'} meta length gt 1000")
+    cluster.drop_packets(lambda other: f"{PEERS if other is machine else f'ip saddr {machine.host}'} meta length gt 1000")
     yield
-    for other in cluster.machines:
-        other.drop_packets(None)
+    cluster.drop_packets(lambda other: None)
 
 
 @contextlib.contextmanager
@@ -284,7 +284,7 @@ def leaked_connections(cluster, machine):
         yield
 
 
-@condition(CLIENT, seconds=40, culprit="lists")
+@condition(CLIENT, seconds=40, culprit="lists", once=True)
 def stale_password(cluster, machine):
     """An application keeps using its former password."""
     cluster.operate("quorate user passwd lists:a-password-that-the-application-lacks")

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from applications import ERRORS, TIMEOUT_S, Application, Flows, encoded
 from cluster import LIVE, PASSWORD, endpoints
-from machine import MIB, Failed, certificate, run, until
+from machine import DEADLINE_S, MIB, Failed, certificate, run, until
 
 SAMPLE_INTERVAL_S = 5
 
@@ -48,11 +48,11 @@ def add_tenant(cluster, name):
     cluster.operate(f"quorate keyspace create {name}\nquorate user create {name}:{PASSWORD} --home {name} --owner")
 
 
-def call(method, url, body=None, headers=None):
+def call(method, url, body=None, headers=None, timeout_s=2 * TIMEOUT_S):
     """A request with JSON to a program on this computer."""
     headers = {"Content-Type": "application/json", **(headers or {})}
     request = urllib.request.Request(url, body and json.dumps(body).encode(), headers, method=method)
-    with urllib.request.urlopen(request, timeout=2 * TIMEOUT_S, context=ssl._create_unverified_context()) as response:
+    with urllib.request.urlopen(request, timeout=timeout_s, context=ssl._create_unverified_context()) as response:
         return json.loads(response.read() or "null")
 
 
@@ -95,7 +95,12 @@ class Kubernetes(Program):
         for node in self.wanted:
             pod = {"metadata": {"labels": {"node": node}}, "spec": {"containers": [{"name": "web", "image": "web"}]}}
             spec = {"replicas": 0, "selector": {"matchLabels": {"node": node}}, "template": pod}
-            insist("Kubernetes serves", lambda: self.request("POST", self.deployments, {"metadata": {"name": node}, "spec": spec}))
+            insist("Kubernetes serves", lambda: self.create({"metadata": {"name": node}, "spec": spec}))
+
+    def create(self, deployment):
+        # An attempt without a response can have created it.
+        if deployment["metadata"]["name"] not in [each["metadata"]["name"] for each in self.request("GET", self.deployments)["items"]]:
+            self.request("POST", self.deployments, deployment)
 
     def start(self):
         cert, key = issue_certificate(self.cluster, self.user)
@@ -263,15 +268,21 @@ class Vault(Program):
 
     def __init__(self, cluster):
         super().__init__(cluster)
-        self.acknowledged = {}
+        self.acknowledged = []
         self.token = ""
         add_tenant(cluster, self.user)
         self.start()
 
-        keys = insist("Vault has its keys", lambda: self.request("PUT", "sys/init", {"secret_shares": 1, "secret_threshold": 1}))
+        # Only one response has the keys, so that request is not repeated.
+        insist("Vault has started", lambda: self.request("GET", "sys/init"))
+        keys = call("PUT", f"{self.url}/v1/sys/init", {"secret_shares": 1, "secret_threshold": 1}, timeout_s=DEADLINE_S)
         self.key, self.token = keys["keys"][0], keys["root_token"]
         self.unseal()
-        insist("Vault is active", lambda: self.request("POST", "sys/mounts/kv", {"type": "kv"}))
+        insist("Vault has an engine", self.mount)
+
+    def mount(self):
+        if "kv/" not in self.request("GET", "sys/mounts"):
+            self.request("POST", "sys/mounts/kv", {"type": "kv"})
 
     def start(self):
         cert, key = certificate()
@@ -294,8 +305,8 @@ class Vault(Program):
         return call(method, f"{self.url}/v1/{path}", body, {"X-Vault-Token": self.token})
 
     def step(self, machine, node, number):
-        self.request("PUT", f"kv/{node}", {"number": number})
-        self.acknowledged[node] = number
+        self.request("PUT", f"kv/{node}-{number}", {"number": number})
+        self.acknowledged.append(f"{node}-{number}")
 
     def audit(self):
         self.programs["vault"].terminate()
@@ -303,10 +314,11 @@ class Vault(Program):
         self.start()
         self.unseal()
 
-        for node, number in self.acknowledged.items():
-            found = insist("Vault has a secret", lambda: self.request("GET", f"kv/{node}"))["data"]["number"]
-            if found < number:
-                yield f"the secret of {node} is {found}, but {number} was acknowledged"
+        names = insist("Vault lists its secrets", lambda: self.request("LIST", "kv"))["data"]["keys"]
+        if missing := set(self.acknowledged) - set(names):
+            yield f"{len(missing)} of {len(self.acknowledged)} secrets are missing"
+        # Only then is one decrypted.
+        self.request("GET", f"kv/{self.acknowledged[0]}")
 
 
 class Patroni(Program):

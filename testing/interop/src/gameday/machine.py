@@ -113,6 +113,8 @@ class Machine:
         self.is_cut_off = False
         # Why its node has ended without being told to.
         self.deaths = []
+        # Whether it is removed from its cluster, so that its node ends by itself.
+        self.may_exit = False
 
         for name in "etc", "disk", "backups":
             (self.dir / name).mkdir(parents=True)
@@ -159,14 +161,19 @@ class Machine:
     def stop(self, how=signal.SIGTERM):
         self.is_in_service = False
         self.should_run = False
-        if self.supervisor:
-            self.supervisor.join()
-            self.process.send_signal(how)
-            # As systemd does after `TimeoutStopSec`.
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                self.process.wait(90)
-            self.process.kill()
-            self.process.wait()
+        if not self.supervisor:
+            return
+        self.supervisor.join()
+        was_running = self.process.poll() is None
+        self.process.send_signal(how)
+
+        # As systemd does after `TimeoutStopSec`.
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.process.wait(90)
+        self.process.kill()
+        # A node that has only just started does not handle the signal yet.
+        if was_running and self.process.wait() not in (0, -how):
+            self.deaths.append(f"does not stop cleanly, but with {self.process.returncode}: {last_line(self.log)}")
 
     def wait_until_started(self):
         """As `systemctl start quorate` does."""
@@ -219,7 +226,7 @@ class Machine:
                 self.process.kill()
                 self.process.wait()
                 self.deaths.append("runs out of memory")
-            elif self.process.poll():
+            elif self.process.poll() is not None and (self.process.returncode or not self.may_exit):
                 self.deaths.append(f"exits with {self.process.returncode}: {last_line(self.log)}")
             else:
                 continue

@@ -36,7 +36,7 @@ RESULTS = TEMPLATE / "results.json"
 MARKS = {"passed": ".", "refused": "r", "known": "k", "FAILED": "F", "FIXED": "!"}
 # The name of a long run in known.toml, and what it repeats by default: a crash during a job, a new member, and rest.
 LONG = "long"
-SOAK = ["killed/import-dump", "none/nothing", "disk-empty/nothing", "none/nothing"]
+SOAK = ["killed/import-dump", "none/convert", "disk-empty/nothing", "none/nothing"]
 
 
 def reason_against(condition, procedure):

@@ -4,6 +4,7 @@ import contextlib
 import datetime
 import itertools
 import json
+import ssl
 import time
 from dataclasses import dataclass
 from typing import Callable
@@ -29,6 +30,8 @@ class Procedure:
     warnings: str | None = None
     # It would end the condition of a node, so it is not combined with those.
     replaces_all_nodes: bool = False
+    # A long run has it only once, because it leaves the cluster changed.
+    once: bool = False
 
 
 class Lost(Exception):
@@ -52,6 +55,12 @@ def init(cluster, machines, *options):
     lists = "quorate-cluster/client.env quorate-cluster/*/client.env quorate-cluster/monitoring/prometheus.yml"
     hosts = [machine.host for machine in machines]
     cluster.operate(f"rm {lists} && quorate init {' '.join([*hosts, *options])}")
+
+
+def served_certificate(cluster, machine):
+    """In the format PEM."""
+    connection = cluster.redis("root", machine).connection_pool.get_connection()
+    return ssl.DER_cert_to_PEM_cert(connection._sock.getpeercert(binary_form=True))
 
 
 def check_status(cluster):
@@ -116,6 +125,10 @@ def nightly_snapshot(cluster):
     save = unit_command(cluster.files / "backup/quorate-backup.service", "ExecStart")
     machine.ssh(f"set -a; . /etc/quorate/client.env; {save}")
 
+    # A `*` fits only one directory, because the earlier ones are gone.
+    machine.ssh("quorate snapshot status /var/backups/quorate/*/default.db")
+    machine.ssh("find /var/backups/quorate/*/bank.rdb -size +100M | grep rdb; rm -r /var/backups/quorate/*")
+
 
 @procedure(refusal_if_degraded=NOT_HEALTHY)
 def rolling_restart(cluster):
@@ -142,12 +155,11 @@ def replace_disks(cluster):
         machine.wait_until_ready()
 
 
-@procedure(refusal_if_degraded=r"does not respond|is down|quorum", warnings="member-")
+@procedure(refusal_if_degraded=r"does not respond|is down|quorum", warnings="member-", once=True)
 def add_and_remove(cluster):
     """Adds a sixth node, and removes it."""
     new = Machine(MEMBERS + 1, LIVE, cluster.logs)
-    new.variables, new.memory_bytes = cluster.machines[0].variables, cluster.machines[0].memory_bytes
-    cluster.machines.append(new)
+    cluster.add(new)
     init(cluster, cluster.machines)
     cluster.operate(f"quorate member add http://{new.host}:2380")
     cluster.install_files(new)
@@ -156,6 +168,7 @@ def add_and_remove(cluster):
     wait_until_placed(cluster)
 
     new.is_in_service = False
+    new.may_exit = True
     cluster.operate(f"quorate member remove {new.name} --yes")
     until(f"{new.name} has stopped", lambda: new.process.poll() == 0)
     new.stop()
@@ -174,7 +187,7 @@ def undo_prefix(cluster):
     undo(cluster, "bank", "bank", [f"order:{number}" for number in range(100)], "--prefix order:")
 
 
-@procedure()
+@procedure(once=True)
 def undo_keyspace(cluster):
     """Takes a keyspace of Redis data back, and one of etcd keys."""
     began_at = time.monotonic()
@@ -191,7 +204,7 @@ def undo_keyspace(cluster):
         raise Lost("an etcd key from after the moment is still there")
 
 
-@procedure(replaces_all_nodes=True)
+@procedure(replaces_all_nodes=True, once=True)
 def restore_cluster(cluster):
     """All data is deleted by mistake. New disks get the moment before."""
     with cluster.load.paused():
@@ -216,14 +229,14 @@ def restore_cluster(cluster):
         cluster.operate(f"quorate backup enable '{LIVE}/second-backup' --timeout 60s")
 
 
-@procedure(refusal_if_degraded=r"does not respond|is down")
+@procedure(refusal_if_degraded=r"does not respond|is down", once=True)
 def split(cluster):
     """Doubles the shards of the bank."""
     cluster.operate("quorate keyspace split bank --shards 6 --timeout 120s")
     until("the keyspace has 6 shards", lambda: len(cluster.keyspace("bank")["shards"]) == 6)
 
 
-@procedure(refusal_if_degraded=r"does not respond|is down", refusal=NO_ROOM)
+@procedure(refusal_if_degraded=r"does not respond|is down", refusal=NO_ROOM, once=True)
 def convert(cluster):
     """Changes the consistency levels of two keyspaces."""
     cluster.operate("quorate keyspace alter sessions --level linearizable --unset writes --unset local_conditions --yes")
@@ -240,11 +253,18 @@ def import_dump(cluster):
         quorate snapshot save {name}.rdb --keyspace pages
         quorate keyspace create {name} --data redis
         quorate import {name}.rdb --keyspace {name}
-        quorate keyspace delete {name} --keep 0s --yes
     """)
 
+    client = cluster.redis("root")
+    client.execute_command("KEYSPACE", name)
+    keys = [key.decode() for key in client.keys("*") if key != b"bulk:count"]
+    if len(keys) < 100:
+        raise Lost(f"the copy of the full cache has only {len(keys)} keys")
+    expect_values(client, keys[:100])
+    cluster.operate(f"quorate keyspace delete {name} --keep 0s --yes")
 
-@procedure(warnings=".")
+
+@procedure(warnings=".", once=True)
 def rotate_password(cluster):
     """Changes a password. The application gets the new one half a minute later."""
     cluster.operate("quorate user passwd settings:the-next-password")
@@ -258,6 +278,9 @@ def renew_certificates(cluster):
     init(cluster, cluster.machines, "--renew")
     for machine in cluster.machines:
         cluster.install_files(machine)
+
+    for machine in cluster.serving():
+        until(f"{machine.name} has its new certificate", lambda: served_certificate(cluster, machine) in (machine.etc / "node.pem").read_text())
 
 
 @procedure(errors=r"OutOfMemory|OOM", warnings="memory-|requests-fail")

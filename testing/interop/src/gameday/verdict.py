@@ -1,6 +1,8 @@
 """One run: a condition, a procedure, and the same six rules for all pairs."""
 
+import contextlib
 import itertools
+import json
 import random
 import re
 import threading
@@ -18,10 +20,22 @@ from procedures import PROCEDURES, Lost, expect_values
 GRACE_S = 15
 # A client that gets only errors for this long has an outage. Single errors can come from a busy computer.
 OUTAGE_S = 12
+# So has an application with more errors than this number, and than this share of its steps.
+ERRORS_MIN, ERRORS_SHARE_MAX = 10, 1 / 3
 # What all nodes together may use afterwards: this many times what they used before, and this much more.
 USAGE_MAX = {"bytes of memory": (1.3, 100 * MIB), "bytes on disks": (2, 500 * MIB), "cores": (3, 0.5)}
 # Advice that changes nothing. The rest would end the condition, or give up data.
 READING_ADVICE = r"curl |quorate (status|\S+ (list|show|status))\b(?!.*--follow)"
+
+
+class Abnormal(Failed):
+    def __init__(self, problems):
+        super().__init__(f"not all is normal: {' '.join(problems)}")
+        self.problems = problems
+
+
+def repeatable_part(condition, procedure):
+    return CONDITIONS["none"] if condition.once else condition, PROCEDURES["nothing"] if procedure.once else procedure
 
 
 class Run:
@@ -47,12 +61,13 @@ class Run:
         self.warned_since = {}
         self.lock = threading.Lock()
 
-    def report(self, rule, subject, details=""):
-        """Keeps the first symptom for each rule and subject."""
+    def report(self, rule, subject, details="", cause=""):
+        """Keeps the first symptom for each rule, subject and cause. So a known one hides no other one."""
+        key = rule, subject, re.sub(r"[\d.]+", "", cause)
         with self.lock:
-            if (rule, subject) not in self.symptoms:
-                self.symptoms[rule, subject] = f"{rule}: {subject} {details}".strip()
-                self.note(self.symptoms[rule, subject])
+            if key not in self.symptoms:
+                self.symptoms[key] = f"{rule}: {subject} {details}".strip()
+                self.note(self.symptoms[key])
 
     def note(self, event):
         with (self.logs / "run.log").open("a") as log:
@@ -94,7 +109,7 @@ class Run:
             for number, pair in enumerate(itertools.cycle(self.pairs)):
                 if number >= len(self.pairs) and time.monotonic() > end:
                     break
-                self.play_pair(*pair)
+                self.play_pair(*(pair if number < len(self.pairs) else repeatable_part(*pair)))
                 print(f"{max(end - time.monotonic(), 0) / 60:4.0f} minutes are left, with {len(self.symptoms)} symptoms so far")
 
         for line in samples.trends():
@@ -108,7 +123,12 @@ class Run:
 
         usual = self.usage()
         self.disturb()
-        self.recover(usual)
+
+        # The return of a node must cost no more than its loss.
+        self.counts_from = time.monotonic() + (GRACE_S if self.is_degraded() else 0)
+        with repeating(lambda: time.sleep(1) or self.check_service()):
+            self.recover(usual)
+        self.degraded.is_cut_off = False
 
     def is_degraded(self):
         return self.condition is not CONDITIONS["none"]
@@ -141,6 +161,7 @@ class Run:
                 # An outage that the procedure leaves behind must have time to show.
                 time.sleep(max(began_at + self.condition.seconds - time.monotonic(), OUTAGE_S + 3))
                 self.expect_finding()
+            self.check_errors()
             self.hurry()
         self.note("the condition has ended")
 
@@ -158,17 +179,30 @@ class Run:
             self.report("health", f"has no warning like `{expected}`, but", " ".join(sorted(self.warnings)) or "at most notes")
 
     def run_procedure(self):
-        """Rule 4: a procedure ends, or refuses as its table expects."""
-        expected = [self.procedure.refusal, self.is_degraded() and self.procedure.refusal_if_degraded]
+        """Rule 4: a procedure ends, or refuses as its table expects, before it has changed anything."""
+        expected = [self.procedure.refusal, self.condition.finding and self.procedure.refusal_if_degraded]
+        if self.condition.subject == NODE:
+            expected.append(self.procedure.refusal_if_degraded)
+
+        before = self.shape()
         try:
             self.procedure.apply(self.cluster)
         except Lost as error:
             self.report("lost", "after the procedure,", str(error))
         except ERRORS as error:
-            if any(pattern and re.search(pattern, str(error)) for pattern in expected):
-                self.refusal = str(error)
-            else:
+            if not any(pattern and re.search(pattern, str(error)) for pattern in expected):
                 self.report("procedure", str(error))
+            elif before and (after := self.shape()) and after != before:
+                self.report("procedure", f"refuses after a change from {before} to {after}:", str(error))
+            else:
+                self.refusal = str(error)
+
+    def shape(self):
+        """The addresses of the members, and the shards and levels of the keyspaces that procedures change."""
+        with contextlib.suppress(*ERRORS):
+            members = json.loads(self.cluster.operate("quorate member list --json"))["members"]
+            bank, sessions = map(self.cluster.keyspace, ["bank", "sessions"])
+            return sorted(set(re.findall(r"[\d.]+:2380", json.dumps(members)))), len(bank["shards"]), sessions["level"]
 
     def observe(self):
         time.sleep(2)
@@ -176,10 +210,12 @@ class Run:
             return
         self.check_service()
 
+        # A procedure can stop the node at any moment.
+        serving = self.cluster.serving()
         try:
-            findings = self.cluster.get("/v1/health")["findings"]
+            findings = self.cluster.get("/v1/health", random.choice(serving or [None]))["findings"]
         except ERRORS as error:
-            if time.monotonic() > self.counts_from and not self.load.is_paused:
+            if self.cluster.serving() == serving and time.monotonic() > self.counts_from and not self.load.is_paused:
                 self.report("health", "does not respond:", str(error))
             return
         self.check_warnings({each["kind"]: each["problem"] for each in findings if each["severity"] != "note"})
@@ -191,9 +227,20 @@ class Run:
         for client in self.load.clients:
             if not client.expects_service() or self.seconds_since(client.wronged_since) < OUTAGE_S:
                 continue
-            is_expected = self.procedure.errors and re.search(self.procedure.errors, client.error)
-            if not is_expected and client.application.user != self.condition.culprit:
-                self.report("outage", client.application.name, f"on {client.machine.name}: {client.error}")
+            if not self.is_expected(client.application, client.error):
+                self.report("outage", client.application.name, f"on {client.machine.name}: {client.error}", client.error)
+
+    def is_expected(self, application, error):
+        return application.user == self.condition.culprit or self.procedure.errors and re.search(self.procedure.errors, error)
+
+    def check_errors(self):
+        """Rule 3, for errors that alternate with successes."""
+        for application in self.load.applications:
+            clients = [client for client in self.load.clients if client.application is application]
+            outcomes = [error for client in clients for began_at, error in client.outcomes if began_at > self.counts_from]
+            errors = [error for error in outcomes if error and not self.is_expected(application, error)]
+            if len(errors) > max(ERRORS_MIN, len(outcomes) * ERRORS_SHARE_MAX):
+                self.report("outage", application.name, f"in {len(errors)} of {len(outcomes)} steps: {errors[-1]}", errors[-1])
 
     def check_warnings(self, problems):
         """Rule 5: health warns while an application fails, and does not without a reason."""
@@ -239,6 +286,9 @@ class Run:
             self.degraded.wait_until_ready()
             self.wait_until_normal()
             until("the nodes use what they used before", lambda: not self.excess_over(usual), 60)
+        except Abnormal as abnormal:
+            for problem in abnormal.problems:
+                self.report("recovery", problem)
         except Failed as error:
             self.report("recovery", str(error), self.excess_over(usual))
 
@@ -264,26 +314,26 @@ class Run:
         try:
             until("all is normal", lambda: not self.abnormal_since(began_at))
         except Failed as error:
-            raise Failed(f"{error}: {self.abnormal_since(began_at)}") from None
+            raise Abnormal(self.abnormal_since(began_at) or [str(error)]) from None
 
     def abnormal_since(self, moment):
-        """What is not normal yet, or `None`."""
+        """A list of what is not normal yet."""
         for name, program in self.load.programs().items():
             if program.poll() is not None:
                 raise Failed(f"{name} has ended: {last_line(self.logs / f'{name}.log')}")
-        for client in self.load.unserved_since(moment):
-            return f"{client.application.name} fails on {client.machine.name}: {client.error}"
+        # One client stands for its application.
+        if unserved := {client.application: client for client in self.load.unserved_since(moment)}:
+            return [f"{each.application.name} fails on {each.machine.name}: {each.error}" for each in unserved.values()]
 
         time.sleep(1)
         try:
             findings = self.cluster.get("/v1/health")["findings"]
         except ERRORS as error:
-            return f"health does not respond: {error}"
+            return [f"health does not respond: {error}"]
         # Rule 2 reports a death. Its finding would last for ten minutes.
         if any(machine.deaths for machine in self.cluster.machines):
             findings = [finding for finding in findings if finding["kind"] != "node-crashes"]
-        problems = [f"{finding['kind']}: {finding['problem']}" for finding in findings if finding["severity"] != "note"]
-        return " ".join(problems) or None
+        return [f"{finding['kind']}: {finding['problem']}" for finding in findings if finding["severity"] != "note"]
 
     def audit(self):
         """Rule 1: nothing is lost."""
@@ -308,4 +358,4 @@ class Run:
         """Rule 2: no node dies unless the run has killed it."""
         for machine in self.cluster.machines:
             for death in machine.deaths:
-                self.report("death", machine.name, death)
+                self.report("death", machine.name, death, death)
