@@ -120,11 +120,12 @@ class Bank(Application):
 
 
 class Pages(Application):
-    """Uses a cache that is full."""
+    """Uses a cache that is full. As with PHP, each page has a connection of its own."""
 
     user = "pages"
 
     def step(self, client, node, number):
+        client.connection_pool.disconnect()
         key = f"page:{random.randrange(2000)}"
         page = client.get(key)
         if page is None:

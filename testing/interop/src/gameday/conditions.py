@@ -13,6 +13,7 @@ from typing import Callable
 import redis
 from cluster import MEMBERS
 from machine import DISK_BYTES, run
+from procedures import remove_lost_member
 
 CONDITIONS = {}
 PEERS = "ip saddr 10.77.0.11-10.77.0.16"
@@ -126,6 +127,7 @@ def disk_empty(cluster, machine):
     machine.wipe_disk()
     machine.start()
     yield
+    remove_lost_member(cluster, machine)
 
 
 @condition(finding="member-", once=True)
@@ -278,6 +280,7 @@ def leaked_connections(cluster, machine):
         with contextlib.suppress(OSError):
             for _ in range(8000):
                 connection = socket.create_connection((machine.host, 6379), timeout=10)
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 connection = leaked.enter_context(context.wrap_socket(connection, server_hostname=machine.host))
                 connection.sendall(f"AUTH pages {cluster.password_of('pages')}\r\n".encode())
                 connection.recv(100)

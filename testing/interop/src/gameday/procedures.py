@@ -63,6 +63,21 @@ def served_certificate(cluster, machine):
     return ssl.DER_cert_to_PEM_cert(connection._sock.getpeercert(binary_form=True))
 
 
+def remove_lost_member(cluster, machine):
+    """Its disk may have had the only copy of a causal write, so the manual leaves this to the operator."""
+
+    def is_removed():
+        members = json.loads(cluster.operate("quorate member list --json"))["members"]
+        lost = [member["name"] for member in members if member["name"].startswith(f"{machine.name}-lost-")]
+        for name in lost:
+            # This is refused until the shards have moved.
+            with contextlib.suppress(Failed):
+                cluster.operate(f"quorate member remove {name} --accept-lost-data --yes")
+        return not lost
+
+    until(f"the former member of {machine.name} is removed", is_removed)
+
+
 def check_status(cluster):
     """On a busy computer, one slow response can fail the check. An operator would repeat it."""
     for _ in range(3):
@@ -149,6 +164,7 @@ def replace_disks(cluster):
         machine.wipe_disk()
         machine.start()
         machine.wait_until_started()
+        remove_lost_member(cluster, machine)
         until("`quorate status` shows no problem", lambda: "Everything works" in cluster.operate("quorate status || true"))
 
     for machine in cluster.machines:
