@@ -125,7 +125,7 @@ def disturb(shop, cluster):
 
 
 def restore(backup, directory):
-    cluster = Cluster(PROGRAM, directory, flags=[*FLAGS, "--cluster-token", "restored"])
+    cluster = Cluster(PROGRAM, directory, flags=[*FLAGS, "--cluster-token", "restored"], logins=False)
     members = ",".join(f"{node.name}={node.peer}" for node in cluster.nodes)
     for node in cluster.nodes:
         place = ["--name", node.name, "--data-dir", node.data, "--cluster", members, "--cluster-token", "restored"]
@@ -137,7 +137,7 @@ def restore(backup, directory):
 def survive(style, database):
     options = ["--style", style, "--database", database]
     with ExitStack() as stack:
-        cluster = Cluster(PROGRAM, f"{style}-cluster", flags=FLAGS)
+        cluster = Cluster(PROGRAM, f"{style}-cluster", flags=FLAGS, logins=False)
         stack.callback(cluster.close)
         cluster.start_all()
         shop = stack.enter_context(Shop(cluster, style, options))
@@ -188,7 +188,7 @@ def refuse_and_find_the_injected_bug():
     once.write_text(once.read_text().replace('"ROLLBACK TO SAVEPOINT effect"', '"SELECT 1"'))
 
     with ExitStack() as stack:
-        cluster = Cluster(PROGRAM, "sqlite-cluster", nodes=1, flags=FLAGS)
+        cluster = Cluster(PROGRAM, "sqlite-cluster", nodes=1, flags=FLAGS, logins=False)
         stack.callback(cluster.close)
         cluster.start_all()
         shop = stack.enter_context(Shop(cluster, "sqlite", [], Path("broken").absolute()))
