@@ -271,7 +271,7 @@ def all_killed(cluster, machine):
 # Of a client.
 
 
-@condition(CLIENT, seconds=40)
+@condition(CLIENT, seconds=40, culprit="pages")
 def leaked_connections(cluster, machine):
     """A client opens 8,000 connections, and leaves them idle."""
     context = ssl.create_default_context(cafile=cluster.ca_file)
